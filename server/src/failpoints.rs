@@ -13,6 +13,7 @@
 //! | `PUT /name` | arms it with the terms in the body |
 //! | `DELETE /name` | disarms it |
 
+use anyhow::anyhow;
 use axum::{
     Router,
     extract::{DefaultBodyLimit, Path},
@@ -49,7 +50,7 @@ const EXIT_FATAL: i32 = 1;
 
 /// Arms the failpoints that the environment lists, and starts HTTP control if an address is set. If
 /// a variable is invalid, the error describes the problem.
-pub fn start(variables: &[(String, String)]) -> Result<(), String> {
+pub fn start(variables: &[(String, String)]) -> anyhow::Result<()> {
     failpoints::on_panic(end);
     let value = |wanted: &str| {
         let found = variables.iter().find(|(name, _)| name == wanted);
@@ -64,7 +65,7 @@ pub fn start(variables: &[(String, String)]) -> Result<(), String> {
         arm_all(all)?;
     }
     if let Some(address) = value(ADDRESS) {
-        listen(address).map_err(|error| format!("{ADDRESS}={address}: {error}"))?;
+        listen(address).map_err(|error| anyhow!("{ADDRESS}={address}: {error}"))?;
     }
     Ok(())
 }
@@ -77,12 +78,12 @@ fn end(point: &str) -> ! {
     unsafe { libc::_exit(EXIT_FATAL) }
 }
 
-fn arm_all(all: &str) -> Result<(), String> {
+fn arm_all(all: &str) -> anyhow::Result<()> {
     for one in all.split(';').map(str::trim).filter(|one| !one.is_empty()) {
         let (name, terms) = one
             .split_once('=')
-            .ok_or_else(|| format!("{ARMED}: {one:?} is not of the form name=terms"))?;
-        failpoints::arm(name.trim(), terms).map_err(|error| format!("{ARMED}: {error}"))?;
+            .ok_or_else(|| anyhow!("{ARMED}: {one:?} is not of the form name=terms"))?;
+        failpoints::arm(name.trim(), terms).map_err(|error| anyhow!("{ARMED}: {error}"))?;
     }
     Ok(())
 }

@@ -6,6 +6,10 @@
 
 use thiserror::Error;
 
+/// Tells the operator how to recover from a corrupt store.
+pub(crate) const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
+    from the cluster and add it again with an empty data directory";
+
 /// The reason for rejecting a request, with one variant per etcd error.
 /// `server/src/error.rs` maps them to etcd's error codes and messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -98,6 +102,17 @@ pub enum Fault {
     /// The storage engine failed.
     #[error("storage engine: {0}")]
     Backend(String),
+    /// The storage engine has found damage in its files.
+    #[error("storage engine: {0}. {ADVICE}")]
+    DamagedFiles(String),
+    /// A file of the store is missing, although its data files exist.
+    #[error("corrupt data in {path}: file is missing, but {existing} exists. {ADVICE}")]
+    MissingFile {
+        /// The missing file.
+        path: String,
+        /// The name of a data file.
+        existing: String,
+    },
     /// The disk is full. Nothing was changed, so the operation can be retried.
     #[error("storage engine: {0}. Free space on this disk; acknowledged data is safe")]
     DiskFull(String),
@@ -135,6 +150,14 @@ pub enum Fault {
         /// The reason.
         detail: String,
     },
+}
+
+impl Fault {
+    /// Whether the message tells the operator how to recover from damaged data.
+    #[must_use]
+    pub fn has_remedy(&self) -> bool {
+        matches!(self, Self::DamagedFiles(_) | Self::MissingFile { .. })
+    }
 }
 
 /// The reason why a read failed.

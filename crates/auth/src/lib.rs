@@ -28,6 +28,7 @@ pub use jwt::fuzz::fuzz_token;
 pub use passwords::Passwords;
 pub use simple::{NewToken, SimpleTokens};
 
+use anyhow::anyhow;
 use sternpost_config::{AuthToken, Config};
 use sternpost_proto::internal;
 use sternpost_storage::AuthStore;
@@ -43,12 +44,12 @@ pub enum Tokens {
 impl Tokens {
     /// Creates the token provider that `--auth-token` selects. The error says why the keys are
     /// unusable.
-    pub fn load(config: &Config) -> Result<Self, String> {
+    pub fn load(config: &Config) -> anyhow::Result<Self> {
         match &config.auth_token {
             AuthToken::Simple => Ok(Self::Simple(SimpleTokens::new(config.auth_token_ttl))),
             AuthToken::Jwt(options) => Jwt::load(options)
                 .map(|jwt| Self::Jwt(Box::new(jwt)))
-                .map_err(|error| format!("--auth-token: {error}")),
+                .map_err(|error| anyhow!("--auth-token: {error}")),
         }
     }
 

@@ -87,7 +87,7 @@ impl Assessor {
             || survey.statuses().any(|it| self.is_stranger(it));
         // The API server is asked only if its answer matters.
         let size = match self.has_doubts() || starts_alone || is_contested {
-            true => sizes.get(survey).await,
+            true => sizes.get(survey).await.map_err(|error| error.to_string()),
             false => Err("the intended size was not requested".to_owned()),
         };
         let count = match &size {

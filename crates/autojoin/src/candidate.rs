@@ -109,7 +109,8 @@ impl Candidate {
         if survey.statuses().any(|it| it.cluster_id != 0) {
             return Err(wait_reason(&own, &survey).to_owned());
         }
-        let size = self.size.get(&survey).await?;
+        let size = self.size.get(&survey).await;
+        let size = size.map_err(|error| error.to_string())?;
         if matches!(size, Size::Replicas { count: 0, .. }) {
             return Err("the StatefulSet is scaled to zero".to_owned());
         }

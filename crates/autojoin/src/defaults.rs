@@ -1,5 +1,6 @@
 //! Derives a member's name and URLs from its host, so that all members can have the same flags.
 
+use anyhow::{Context as _, anyhow};
 use std::{
     fs,
     net::{IpAddr, SocketAddr},
@@ -10,15 +11,15 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 /// Fills in `--name` and the advertised URLs if they are left at their defaults. `host` is this
 /// host's IP address on the default route.
-pub fn complete(config: &mut Config, host: Option<IpAddr>) -> Result<(), String> {
+pub fn complete(config: &mut Config, host: Option<IpAddr>) -> anyhow::Result<()> {
     let defaults = Config::default();
     if config.name == defaults.name || config.name.is_empty() {
         let name = fs::read_to_string(HOST_NAME);
-        let name = name.map_err(|error| format!("{HOST_NAME}: {error}: set --name"))?;
+        let name = name.map_err(|error| anyhow!("{HOST_NAME}: {error}: set --name"))?;
         name.trim().clone_into(&mut config.name);
     }
     if config.initial_advertise_peer_urls == defaults.initial_advertise_peer_urls {
-        let url = reachable(&config.listen_peer_urls, host).ok_or(
+        let url = reachable(&config.listen_peer_urls, host).context(
             "--sternpost-join needs an address that other members can reach: set --listen-peer-urls=http://0.0.0.0:2380, \
              and also --initial-advertise-peer-urls if there is no default route",
         )?;
@@ -55,6 +56,7 @@ mod tests {
         assert!(
             complete(&mut config, host)
                 .unwrap_err()
+                .to_string()
                 .contains("--listen-peer-urls")
         );
         config.listen_peer_urls = vec![url("https://0.0.0.0:7380")];

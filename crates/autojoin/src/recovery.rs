@@ -6,6 +6,7 @@ use crate::{
     survey::{BUSY_PAUSE, Survey},
     surveyor::{Surveyor, cause},
 };
+use anyhow::{Context as _, anyhow, bail};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 use sternpost_config::Url;
 use sternpost_proto::internal::{
@@ -98,7 +99,7 @@ impl Recovery {
     }
 
     /// Describes the recovery, or says why it is unsafe or unnecessary.
-    pub fn plan(&self) -> Result<String, String> {
+    pub fn plan(&self) -> anyhow::Result<String> {
         let (member, missing) = choose(&self.survey, self.options.missing_are_lost)?;
         let name = member.name.escape_debug();
         let mut plan = match self.state_to_restore(member)? {
@@ -133,27 +134,27 @@ impl Recovery {
     }
 
     /// Executes the plan if it is still valid. Returns the revision once the new leader is elected.
-    pub async fn run(&self) -> Result<i64, String> {
+    pub async fn run(&self) -> anyhow::Result<i64> {
         let planned = choose(&self.survey, self.options.missing_are_lost)?.0;
         let now = self.surveyor.survey(None).await;
         let member = choose(&now, self.options.missing_are_lost)?.0;
         if member.member_id != planned.member_id {
-            return Err("another member has the newest data now: run the command again".to_owned());
+            bail!("another member has the newest data now: run the command again");
         }
         match self.state_to_restore(planned)? {
             Some(state) => self.restore(&now, member, state).await?,
             None => self.force(&now, member).await?,
         }
         let restarted = timeout(RESTART_TIMEOUT, self.revision_of_leader()).await;
-        restarted.map_err(|_| "the member has not become leader yet: see its log".to_owned())
+        restarted.map_err(|_| anyhow!("the member has not become leader yet: see its log"))
     }
 
-    fn state_to_restore(&self, member: &PeerStatus) -> Result<Option<ArchiveEnd>, String> {
+    fn state_to_restore(&self, member: &PeerStatus) -> anyhow::Result<Option<ArchiveEnd>> {
         let last = member.last.unwrap_or_default();
         self.backups.choose(last, self.options.source)
     }
 
-    async fn force(&self, survey: &Survey, member: &PeerStatus) -> Result<(), String> {
+    async fn force(&self, survey: &Survey, member: &PeerStatus) -> anyhow::Result<()> {
         let revisions = survey.statuses().map(|it| it.revision);
         let known = revisions.fold(self.backups.highest_revision(), i64::max);
         let request = pb::ForceNewClusterRequest {
@@ -162,7 +163,7 @@ impl Recovery {
         };
         let mut client = client(&self.surveyor, survey, member)?;
         let forced = client.force_new_cluster(request).await;
-        forced.map(drop).map_err(|status| cause(&status))
+        forced.map(drop).map_err(|status| anyhow!(cause(&status)))
     }
 
     /// The restored cluster has a new ID, so it can't tell the other members that they are removed.
@@ -172,12 +173,12 @@ impl Recovery {
         survey: &Survey,
         member: &PeerStatus,
         state: ArchiveEnd,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let others = survey
             .statuses()
             .filter(|it| it.cluster_id != 0 && it.member_id != member.member_id);
         let others = others.map(|it| Ok((it, client(&self.surveyor, survey, it)?)));
-        let others: Vec<_> = others.collect::<Result<_, String>>()?;
+        let others: Vec<_> = others.collect::<anyhow::Result<_>>()?;
         let request = pb::RestoreClusterRequest {
             member_id: member.member_id,
             state: Some(state),
@@ -185,11 +186,11 @@ impl Recovery {
         };
         let mut restorer = client(&self.surveyor, survey, member)?;
         let restored = restorer.restore_cluster(request).await;
-        restored.map_err(|status| cause(&status))?;
+        restored.map_err(|status| anyhow!(cause(&status)))?;
         for (other, mut client) in others {
             let member_id = other.member_id;
             client.retire(pb::RetireRequest { member_id }).await.map_err(|status| {
-                format!(
+                anyhow!(
                     "the backups are restored, but {} keeps the old cluster's data: {}; empty the volumes of the old cluster's members",
                     other.name.escape_debug(),
                     cause(&status)
@@ -215,18 +216,19 @@ fn client(
     surveyor: &Surveyor,
     survey: &Survey,
     process: &PeerStatus,
-) -> Result<JoinClient<Channel>, String> {
+) -> anyhow::Result<JoinClient<Channel>> {
     let url = survey.answers[&process.member_id].reached_at.as_ref();
     url.and_then(|url| surveyor.client(url)).ok_or_else(|| {
-        "the member's advertised peer URL is not reachable: run the command on a member's host"
-            .to_owned()
+        anyhow!(
+            "the member's advertised peer URL is not reachable: run the command on a member's host"
+        )
     })
 }
 
-async fn find_backups(client: Result<JoinClient<Channel>, String>) -> Backups {
+async fn find_backups(client: anyhow::Result<JoinClient<Channel>>) -> Backups {
     let found = match client {
         Ok(mut client) => client.find_archive_end(pb::FindArchiveEndRequest {}).await,
-        Err(error) => return Backups::Unreadable(error),
+        Err(error) => return Backups::Unreadable(error.to_string()),
     };
     match found {
         Ok(found) => Backups::Listed(found.into_inner()),
@@ -236,17 +238,19 @@ async fn find_backups(client: Result<JoinClient<Channel>, String>) -> Backups {
 }
 
 /// The member with the newest log, and the names of the voters that don't answer.
-fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&str>), String> {
+fn choose(survey: &Survey, missing_are_lost: bool) -> anyhow::Result<(&PeerStatus, Vec<&str>)> {
     let members = survey.statuses().filter(|it| it.last.is_some());
     let newest = members
         .clone()
         .max_by_key(|it| it.last.map(|last| (last.term, last.index)));
     if newest.is_none() && !survey.errors.is_empty() && !missing_are_lost {
-        return Err("no reachable member has usable data, but some addresses don't answer: start those members, then run the command again".to_owned());
+        bail!(
+            "no reachable member has usable data, but some addresses don't answer: start those members, then run the command again"
+        );
     }
-    let source = newest.ok_or("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/operating/membership.md")?;
+    let source = newest.context("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/operating/membership.md")?;
     if members.clone().any(|it| it.cluster_id != source.cluster_id) {
-        return Err("members of different clusters answer: check --join".to_owned());
+        bail!("members of different clusters answer: check --join");
     }
     let voters = source.members.iter().filter(|it| !it.is_learner);
     let voters: Vec<&Node> = voters.filter_map(|it| it.node.as_ref()).collect();
@@ -254,13 +258,13 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
         .iter()
         .filter(|it| survey.answers.contains_key(&it.id));
     if running.count() > voters.len() / 2 {
-        return Err("a majority of members are up with their data: nothing to recover".to_owned());
+        bail!("a majority of members are up with their data: nothing to recover");
     }
     if source.is_leaving {
-        return Err(format!(
+        bail!(
             "{} has the newest data, but a scale-down is stopping it: scale up again, then repeat the command",
             source.name.escape_debug()
-        ));
+        );
     }
     let is_known = |voter: &Node| {
         members.clone().any(|it| it.member_id == voter.id)
@@ -271,9 +275,9 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
     let missing = voters.iter().filter(|voter| !is_known(voter));
     let missing: Vec<&str> = missing.map(|voter| voter.name.as_str()).collect();
     if !missing.is_empty() && !missing_are_lost {
-        return Err(format!(
+        bail!(
             "these members don't report their logs and may have newer data: {missing:?}; start them, or add --missing-are-lost if they will never come back"
-        ));
+        );
     }
     Ok((source, missing))
 }
@@ -285,7 +289,7 @@ mod tests {
 
     /// Runs `choose` for a cluster of five. For each member that responds, `ends` has the term and
     /// index of its last log entry. Term 0 stands for an empty volume.
-    fn chosen(ends: &[(u64, u64)], missing_are_lost: bool) -> Result<u64, String> {
+    fn chosen(ends: &[(u64, u64)], missing_are_lost: bool) -> anyhow::Result<u64> {
         let voters = (1..=5).map(|id| ClusterMember {
             node: Some(Node {
                 id,
@@ -315,7 +319,12 @@ mod tests {
             errors: vec!["no answer in time".to_owned()],
             ..Survey::default()
         };
-        assert!(choose(&survey, false).unwrap_err().contains("start those"));
+        assert!(
+            choose(&survey, false)
+                .unwrap_err()
+                .to_string()
+                .contains("start those")
+        );
     }
 
     #[test]
@@ -326,27 +335,35 @@ mod tests {
             is_leaving: true,
             ..PeerStatus::default()
         };
-        assert!(choose(&survey, true).unwrap_err().contains("scale up"));
+        assert!(
+            choose(&survey, true)
+                .unwrap_err()
+                .to_string()
+                .contains("scale up")
+        );
     }
 
     #[test]
     fn the_newest_log_wins_if_no_quorum_is_left() {
         let ends = [(3, 7), (2, 9), (0, 0), (0, 0), (0, 0)];
-        assert_eq!(chosen(&ends, false), Ok(1));
+        assert_eq!(chosen(&ends, false).unwrap(), 1);
         assert!(
             chosen(&ends[..4], false)
                 .unwrap_err()
+                .to_string()
                 .contains("--missing-are-lost")
         );
-        assert_eq!(chosen(&ends[..4], true), Ok(1));
+        assert_eq!(chosen(&ends[..4], true).unwrap(), 1);
         assert!(
             chosen(&[(1, 1); 3], true)
                 .unwrap_err()
+                .to_string()
                 .contains("nothing to recover")
         );
         assert!(
             chosen(&ends[2..], true)
                 .unwrap_err()
+                .to_string()
                 .contains("restore a backup")
         );
     }

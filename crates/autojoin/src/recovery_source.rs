@@ -1,5 +1,6 @@
 //! Chooses between the newest member and the backups as the source of a recovery.
 
+use anyhow::{anyhow, bail};
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, LogId};
 
 /// The operator's choice of the source.
@@ -36,20 +37,20 @@ impl Backups {
         &self,
         last: LogId,
         preference: Preference,
-    ) -> Result<Option<ArchiveEnd>, String> {
+    ) -> anyhow::Result<Option<ArchiveEnd>> {
         let end = match self {
             _ if preference == Preference::Member => return Ok(None),
             Self::Listed(found) => found.end,
             Self::Unsupported => None,
             Self::Unreadable(error) => {
-                return Err(format!(
+                bail!(
                     "the backups may be newer than the members, but can't be read: {error}; repair that, or add --from member"
-                ));
+                );
             }
         };
         match end {
             None if preference == Preference::Backups => {
-                Err("the member knows no backups of this cluster".to_owned())
+                Err(anyhow!("the member knows no backups of this cluster"))
             }
             Some(_) if preference == Preference::Backups => Ok(end),
             _ => Ok(end.filter(|it| it.is_later_timeline || it.index > last.index)),

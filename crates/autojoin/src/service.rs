@@ -1,6 +1,7 @@
 //! The gRPC service `Join`, which reports the status of this process to other processes.
 
 use crate::{scope::Scope, sole_voter, tls_rollout};
+use anyhow::anyhow;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use std::{
@@ -48,15 +49,15 @@ pub enum Restart {
 #[tonic::async_trait]
 pub trait Archive: Send + Sync {
     /// Looks for the newest state of the member's cluster.
-    async fn find_end(&self) -> Result<pb::FindArchiveEndResponse, String>;
+    async fn find_end(&self) -> anyhow::Result<pb::FindArchiveEndResponse>;
 
     /// Restores a state next to the member's data, and then awaits `confirm`. Only if both succeed,
     /// the state is kept, and replaces the member's data once that is retired.
     async fn restore(
         &self,
         request: &pb::RestoreClusterRequest,
-        confirm: BoxFuture<'_, Result<(), String>>,
-    ) -> Result<(), String>;
+        confirm: BoxFuture<'_, anyhow::Result<()>>,
+    ) -> anyhow::Result<()>;
 }
 
 /// Serves status and recovery requests from other processes.
@@ -270,7 +271,7 @@ impl Join for JoinService {
         let found = self.archive()?.find_end().await;
         found
             .map(Response::new)
-            .map_err(Status::failed_precondition)
+            .map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     async fn restore_cluster(
@@ -281,9 +282,9 @@ impl Join for JoinService {
         self.check_recoverable(request.member_id).await?;
         // The restore may take so long that the cluster has a quorum again.
         let confirm = self.check_recoverable(request.member_id);
-        let confirm = confirm.map_err(|status| status.message().to_owned());
+        let confirm = confirm.map_err(|status| anyhow!("{}", status.message()));
         let restored = archive.restore(&request, Box::pin(confirm)).await;
-        restored.map_err(Status::failed_precondition)?;
+        restored.map_err(|error| Status::failed_precondition(error.to_string()))?;
         self.restart.send_replace(Some(Restart::Rejoin));
         Ok(Response::new(pb::RestoreClusterResponse {}))
     }

@@ -5,6 +5,7 @@
 //! count distinguishes the two cases.
 
 use crate::survey::{RESPONSE_TIMEOUT, Survey};
+use anyhow::anyhow;
 use std::{env, fs, io, path::Path, sync::OnceLock};
 use sternpost_config::Config;
 use sternpost_raft::roster::ListedMember;
@@ -64,7 +65,7 @@ pub fn ordinal(name: &str) -> Option<u64> {
 pub struct SizeSource {
     flag: u64,
     stateful_set: String,
-    api_server: OnceLock<Result<TlsDialer, String>>,
+    api_server: OnceLock<anyhow::Result<TlsDialer>>,
 }
 
 impl SizeSource {
@@ -77,7 +78,7 @@ impl SizeSource {
     }
 
     /// The intended size. If the members' flags disagree, the largest value wins.
-    pub async fn get(&self, survey: &Survey) -> Result<Size, String> {
+    pub async fn get(&self, survey: &Survey) -> anyhow::Result<Size> {
         if self.stateful_set.is_empty() {
             return Ok(Size::Members(
                 survey
@@ -89,7 +90,7 @@ impl SizeSource {
         let replicas = tokio::time::timeout(RESPONSE_TIMEOUT, self.replicas()).await;
         let replicas = replicas.unwrap_or_else(|elapsed| Err(elapsed.into()));
         replicas.map_err(|error| {
-            format!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}; allow the request, or use --sternpost-cluster-size (in the chart: rbac.create=false)", self.stateful_set)
+            anyhow!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}; allow the request, or use --sternpost-cluster-size (in the chart: rbac.create=false)", self.stateful_set)
         })
     }
 
@@ -124,7 +125,7 @@ impl SizeSource {
         });
         let dialer = dialer
             .as_ref()
-            .map_err(|error| io::Error::other(error.clone()))?;
+            .map_err(|error| io::Error::other(error.to_string()))?;
         // With HTTP/1.0, the body is everything up to the end of the connection.
         let request = format!(
             "GET /apis/apps/v1/namespaces/{}/statefulsets/{}{subresource} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {}\r\n\r\n",

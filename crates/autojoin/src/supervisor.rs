@@ -312,7 +312,7 @@ impl Supervisor {
             Ok(size) => Some(size.surplus(&self.node.members())),
             Err(error) => {
                 tracing::warn!(
-                    error,
+                    %error,
                     "membership: the intended size is unknown; all members stay"
                 );
                 None

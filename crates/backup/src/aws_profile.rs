@@ -1,6 +1,7 @@
 //! A profile in AWS's files `credentials` and `config`.
 
 use crate::environment::{check_line, variable};
+use anyhow::anyhow;
 use async_trait::async_trait;
 use object_store::{CredentialProvider, aws::AwsCredential};
 use std::{collections::BTreeMap, fs, sync::Arc};
@@ -38,15 +39,15 @@ impl Profile {
     }
 
     /// Reads the current keys.
-    pub fn keys(&self) -> Result<AwsCredential, String> {
+    pub fn keys(&self) -> anyhow::Result<AwsCredential> {
         let place = format!("the profile {:?} in {}", self.name, self.credentials_file);
         let text = fs::read_to_string(&self.credentials_file);
-        let text = text.map_err(|error| format!("{place} can't be read: {error}"))?;
+        let text = text.map_err(|error| anyhow!("{place} can't be read: {error}"))?;
         let mut keys = section(&text, &self.name);
         let token = keys.remove("aws_session_token");
         let mut required = |key| {
             keys.remove(key)
-                .ok_or_else(|| format!("{place} is missing or has no {key}"))
+                .ok_or_else(|| anyhow!("{place} is missing or has no {key}"))
         };
         let key_id = required("aws_access_key_id")?;
         for header in token.iter().chain([&key_id]) {
@@ -68,7 +69,7 @@ impl CredentialProvider for Profile {
         let keys = self.keys().map(Arc::new);
         keys.map_err(|error| object_store::Error::Generic {
             store: "S3",
-            source: error.into(),
+            source: error.to_string().into(),
         })
     }
 }

@@ -3,12 +3,12 @@
 use crate::{
     credentials::{self, Provider},
     environment::{settings, variable},
-    error::text,
+    error::store_error,
 };
 use object_store::azure::{AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder};
 
 /// Creates the client of a container.
-pub fn open(container: &str) -> Result<MicrosoftAzure, String> {
+pub fn open(container: &str) -> anyhow::Result<MicrosoftAzure> {
     credentials::check(Provider::Azure, |name| variable(name).is_some())?;
     let mut builder = MicrosoftAzureBuilder::new();
     for (key, value) in [
@@ -23,5 +23,8 @@ pub fn open(container: &str) -> Result<MicrosoftAzure, String> {
         }
         builder = builder.with_config(key, value);
     }
-    builder.with_container_name(container).build().map_err(text)
+    builder
+        .with_container_name(container)
+        .build()
+        .map_err(store_error)
 }

@@ -6,6 +6,7 @@ use crate::{
     lineage::{self, Branch},
     repository::CONCURRENT_DOWNLOADS,
 };
+use anyhow::anyhow;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 /// All files of a location or of one cluster, by timeline.
@@ -17,7 +18,7 @@ pub struct Catalog {
 
 impl Catalog {
     /// Lists the files of all clusters, or of one, and reads the metadata of the full backups.
-    pub async fn load(repository: &Repository, cluster: Option<&str>) -> Result<Self, String> {
+    pub async fn load(repository: &Repository, cluster: Option<&str>) -> anyhow::Result<Self> {
         let mut found = repository.list(cluster).await?;
         let fulls = [&mut found.complete, &mut found.lost];
         let fulls = fulls
@@ -26,7 +27,7 @@ impl Catalog {
         let described = stream::iter(fulls).map(async |backup| {
             let description = repository.describe(&backup).await?;
             match description.as_ref().map(|it| it.format) {
-                Some(format) if format > FORMAT => Err(format!(
+                Some(format) if format > FORMAT => Err(anyhow!(
                     "{backup}: format {format} is unknown: use a newer version of Sternpost"
                 )),
                 _ => Ok((backup, description)),
@@ -44,7 +45,7 @@ impl Catalog {
     pub async fn load_around(
         repository: &Repository,
         cluster: Option<&str>,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         match Self::load(repository, None).await {
             Err(_) if cluster.is_some() => Self::load(repository, cluster).await,
             all => all,
@@ -222,7 +223,7 @@ impl Catalog {
     }
 
     /// The timeline to restore. Fails with a list if there is more than one candidate.
-    pub fn choose(&self, scope: &Scope, moment: RestoreGoal) -> Result<&Timeline, String> {
+    pub fn choose(&self, scope: &Scope, moment: RestoreGoal) -> anyhow::Result<&Timeline> {
         let mut candidates = self.current(scope);
         // A cluster that was wiped and founded again had only one history before that.
         if let RestoreGoal::Time(time) = moment
@@ -245,7 +246,7 @@ impl Catalog {
             [] => Err(scope.not_found()),
             _ => {
                 let list: String = candidates.iter().map(|it| format!("\n{it}")).collect();
-                Err(format!(
+                Err(anyhow!(
                     "the location has several histories: choose one with --timeline{list}"
                 ))
             }

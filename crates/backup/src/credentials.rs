@@ -4,6 +4,8 @@
 //! credentials of the machine's role. The operator would not expect such a request to an address
 //! outside the cluster.
 
+use anyhow::anyhow;
+
 /// The kinds of object stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provider {
@@ -57,11 +59,11 @@ fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
 
 /// Fails unless the environment has a complete set of credentials. `is_set` returns whether a
 /// variable has a value.
-pub fn check(provider: Provider, is_set: impl Fn(&str) -> bool) -> Result<(), String> {
+pub fn check(provider: Provider, is_set: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let sets = sufficient(provider);
     match sets.iter().any(|set| set.iter().all(|name| is_set(name))) {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(anyhow!(
             "no credentials for the object store: set {}, or {} for a managed identity",
             sets[0].join(" and "),
             sets[sets.len() - 1].join(" and ")
@@ -76,10 +78,10 @@ mod tests {
     #[test]
     fn credentials_are_never_looked_for_on_the_network() {
         for provider in [Provider::S3, Provider::Google, Provider::Azure] {
-            let missing = check(provider, |_| false).unwrap_err();
+            let missing = check(provider, |_| false).unwrap_err().to_string();
             assert!(missing.contains(sufficient(provider)[0][0]), "{missing}");
             for set in sufficient(provider) {
-                assert_eq!(check(provider, |name| set.contains(&name)), Ok(()));
+                check(provider, |name| set.contains(&name)).unwrap();
             }
         }
         // `object_store` ignores an incomplete set, and would fall back to the metadata service.

@@ -1,6 +1,7 @@
 //! The metadata of a backup.
 
 use crate::lineage::Branch;
+use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
 use sternpost_datadir::snapshot::{self, File, HashKv};
 
@@ -76,7 +77,7 @@ impl Description {
         bytes: u64,
         cluster_id: u64,
         taken_at: chrono::DateTime<chrono::Utc>,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let found = newest_hash(file)?;
         Ok(Self::new(found, bytes, cluster_id, taken_at))
     }
@@ -113,17 +114,20 @@ impl Description {
     }
 
     /// Checks that a restored store has the HashKV that the cluster had.
-    pub fn check(&self, found: sternpost_storage::HashKv) -> Result<(), String> {
+    pub fn check(&self, found: sternpost_storage::HashKv) -> anyhow::Result<()> {
         match (found.hash, found.hash_revision) == (self.hash, self.revision) {
             true => Ok(()),
-            false => Err(format!(
+            false => Err(anyhow!(
                 "HashKV is {} at revision {}, but the backup's metadata has {} at revision {}",
-                found.hash, found.hash_revision, self.hash, self.revision
+                found.hash,
+                found.hash_revision,
+                self.hash,
+                self.revision
             )),
         }
     }
 }
 
-fn newest_hash(file: &File) -> Result<HashKv, String> {
-    snapshot::hash_kv(file, 0)?.map_err(|rejection| rejection.to_string())
+fn newest_hash(file: &File) -> anyhow::Result<HashKv> {
+    snapshot::hash_kv(file, 0)?.map_err(anyhow::Error::from)
 }

@@ -5,6 +5,7 @@ use age::{
     DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient, pq,
     stream::StreamWriter, x25519,
 };
+use anyhow::{anyhow, bail};
 use parking_lot::Mutex;
 use std::{
     fs::{self, File},
@@ -31,14 +32,12 @@ pub struct Recipients(Vec<String>);
 
 impl Recipients {
     /// Parses public keys such as `age1...`; `None` if there are none.
-    pub fn parse(keys: &[String]) -> Result<Option<Self>, String> {
+    pub fn parse(keys: &[String]) -> anyhow::Result<Option<Self>> {
         let keys: Vec<String> = keys.iter().map(|key| key.trim().to_owned()).collect();
         if let Some(wrong) = keys.iter().position(|key| recipient(key).is_none()) {
             // Don't quote the key: it may be a secret key passed by mistake.
             let number = wrong + 1;
-            return Err(format!(
-                "key {number} is not a public key in the age format, such as age1..."
-            ));
+            bail!("key {number} is not a public key in the age format, such as age1...");
         }
         Ok((!keys.is_empty()).then_some(Self(keys)))
     }
@@ -117,8 +116,8 @@ pub struct Identities(Arc<Vec<Box<dyn Identity + Send + Sync>>>);
 
 impl Identities {
     /// Reads an identity file in the format of `age-keygen`.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let wrong = |error: &dyn std::fmt::Display| anyhow!("{}: {error}", path.display());
         let text = fs::read_to_string(path).map_err(|error| wrong(&error))?;
         // Editors and YAML add spaces and a byte order mark, which age doesn't accept.
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
@@ -133,11 +132,10 @@ impl Identities {
     }
 
     /// Decrypts data that fits into memory.
-    pub fn decrypt(&self, data: &[u8], bytes_max: u64) -> Result<Vec<u8>, String> {
+    pub fn decrypt(&self, data: &[u8], bytes_max: u64) -> anyhow::Result<Vec<u8>> {
         let mut decrypted = Vec::new();
-        let reader = self.reader(data).map_err(|error| error.to_string())?;
-        let read = reader.take(bytes_max).read_to_end(&mut decrypted);
-        read.map_err(|error| error.to_string())?;
+        let reader = self.reader(data)?;
+        reader.take(bytes_max).read_to_end(&mut decrypted)?;
         Ok(decrypted)
     }
 
@@ -241,13 +239,15 @@ mod tests {
     fn a_secret_key_is_never_quoted() {
         let secret = x25519::Identity::generate().to_string();
         let secret = secret.expose_secret().to_owned();
-        let refused = Recipients::parse(std::slice::from_ref(&secret)).unwrap_err();
+        let refused = Recipients::parse(std::slice::from_ref(&secret))
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("key 1 is not a public key"), "{refused}");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         fs::write(&path, format!("{secret}x\n")).unwrap();
-        let refused = Identities::read(&path).err().unwrap();
+        let refused = Identities::read(&path).err().unwrap().to_string();
         assert!(!refused.contains(&secret[4..30]), "{refused}");
-        assert_eq!(Recipients::parse(&[]), Ok(None));
+        assert_eq!(Recipients::parse(&[]).unwrap(), None);
     }
 }

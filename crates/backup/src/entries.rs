@@ -1,6 +1,7 @@
 //! An increment of format 2 as a checked sequence of log entries.
 
 use crate::Name;
+use anyhow::{anyhow, bail};
 use sternpost_proto::internal::{ArchivedRow, EntryChanges, EntryTime, Increment};
 use sternpost_storage::StatePoint;
 
@@ -16,9 +17,9 @@ pub struct Entries {
 
 impl Entries {
     /// Checks that an increment is consistent, and is the one that its name announces.
-    pub fn new(name: Name, increment: Increment) -> Result<Self, String> {
+    pub fn new(name: Name, increment: Increment) -> anyhow::Result<Self> {
         Self::checked(name, increment)
-            .ok_or_else(|| "damaged: its content doesn't match its name".to_owned())
+            .ok_or_else(|| anyhow!("damaged: its content doesn't match its name"))
     }
 
     fn checked(name: Name, increment: Increment) -> Option<Self> {
@@ -65,11 +66,11 @@ impl Entries {
 
     /// Keeps the entries after the state `from`, up to the index `to`. Fails unless the increment
     /// passes through that state.
-    pub fn between(mut self, from: StatePoint, to: u64) -> Result<Self, String> {
+    pub fn between(mut self, from: StatePoint, to: u64) -> anyhow::Result<Self> {
         self.points
             .retain(|it| (from.index..=to).contains(&it.index));
         if self.points.first() != Some(&from) {
-            return Err("it continues another history".to_owned());
+            bail!("it continues another history");
         }
         let end = self.end();
         self.rows
@@ -169,19 +170,19 @@ mod tests {
         let between = |from, to| {
             let (name, increment) = sample();
             let entries = Entries::new(name, increment)?.between(from, to)?;
-            Ok::<_, String>((
+            anyhow::Ok((
                 entries.rows().len(),
                 entries.changes().map(|it| it.0).collect(),
             ))
         };
-        assert_eq!(between(START, 11), Ok((1, vec![])));
-        assert_eq!(between(START, 99), Ok((2, vec![1])));
+        assert_eq!(between(START, 11).unwrap(), (1, vec![]));
+        assert_eq!(between(START, 99).unwrap(), (2, vec![1]));
         let middle = StatePoint {
             index: 11,
             revision: 5,
             digest: 101,
         };
-        assert_eq!(between(middle, 12), Ok((0, vec![0])));
+        assert_eq!(between(middle, 12).unwrap(), (0, vec![0]));
         assert!(
             between(
                 StatePoint {

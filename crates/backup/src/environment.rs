@@ -3,6 +3,7 @@
 //! `object_store` panics if it can't put a value into a header or a URL, so values are checked
 //! first. Errors name the variable and never quote its value.
 
+use anyhow::anyhow;
 use std::str::FromStr;
 
 /// Suffixes of the variables that hold JSON or PEM.
@@ -27,7 +28,7 @@ pub fn variable(name: &str) -> Option<String> {
 }
 
 /// The variables that start with `prefix` and name a configuration key of a provider.
-pub fn settings<Key: FromStr>(prefix: &str) -> Result<Vec<(Key, String)>, String> {
+pub fn settings<Key: FromStr>(prefix: &str) -> anyhow::Result<Vec<(Key, String)>> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let mut settings = Vec::new();
     for name in names.filter(|name| name.starts_with(prefix)) {
@@ -45,9 +46,9 @@ pub fn settings<Key: FromStr>(prefix: &str) -> Result<Vec<(Key, String)>, String
 }
 
 /// Fails unless `value` can be sent in a header.
-pub fn check_line(name: &str, value: &str) -> Result<(), String> {
+pub fn check_line(name: &str, value: &str) -> anyhow::Result<()> {
     match value.contains(char::is_control) {
-        true => Err(format!(
+        true => Err(anyhow!(
             "{name} contains a line break or another control character: remove it"
         )),
         false => Ok(()),
@@ -55,11 +56,11 @@ pub fn check_line(name: &str, value: &str) -> Result<(), String> {
 }
 
 /// Fails unless both URL parsers that `object_store` uses accept `url`.
-pub fn check_url(name: &str, url: &str) -> Result<(), String> {
+pub fn check_url(name: &str, url: &str) -> anyhow::Result<()> {
     let has_host = url::Url::parse(url).is_ok_and(|url| url.has_host());
     match has_host && url.parse::<http::Uri>().is_ok() {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(anyhow!(
             "{name} does not make a valid URL: check it for spaces, quotes and typos"
         )),
     }

@@ -1,10 +1,11 @@
 //! Formats errors from object stores: one line with the cause and the remedy, without secrets.
 
 use crate::secrets;
-use std::{error::Error as _, fmt, io, path::Path};
+use std::{error::Error as _, io, path::Path};
 
 /// Why a full backup could not be downloaded. Only damage is a fault of the backup.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub enum FetchError {
     /// The file is missing or damaged.
     Damaged(String),
@@ -25,17 +26,21 @@ impl FetchError {
     }
 }
 
-impl fmt::Display for FetchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Damaged(text) | Self::Inaccessible(text) | Self::Local(text)) = self;
-        f.write_str(text)
-    }
+/// A failed request to an object store. The text has the cause and the remedy, and no secrets.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The credentials don't allow the request.
+    #[error("{0}")]
+    Forbidden(String),
+    /// The request has failed for another reason.
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// The most characters kept of an error. A proxy may answer with a whole web page.
 const CHARS_MAX: usize = 1000;
-/// The status of a request without permission. For listings, only the error's text has it.
-pub const FORBIDDEN: &str = "403 Forbidden";
+/// The status of a request without permission. For listings, only object_store's text has it.
+const FORBIDDEN: &str = "403 Forbidden";
 const SET_REGION: &str = "set AWS_REGION to the region of the bucket";
 /// Remedies, by a phrase in the error. The first match applies.
 const REMEDIES: [(&str, &str); 9] = [
@@ -62,8 +67,8 @@ const REMEDIES: [(&str, &str); 9] = [
     (FORBIDDEN, "check the credentials and their permissions"),
 ];
 
-/// Formats an error with its innermost cause, such as a refused certificate.
-pub fn text(error: object_store::Error) -> String {
+/// Converts an error to a [`StoreError`], with its innermost cause, such as a refused certificate.
+pub fn store_error(error: object_store::Error) -> anyhow::Error {
     let mut text = error.to_string();
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
     if let Some(cause) = causes.last().map(ToString::to_string)
@@ -71,7 +76,17 @@ pub fn text(error: object_store::Error) -> String {
     {
         text = format!("{text}: {cause}");
     }
-    explain(&secrets::hide(text))
+    let is_forbidden = text.contains(FORBIDDEN);
+    let text = explain(&secrets::hide(text));
+    match is_forbidden {
+        true => StoreError::Forbidden(text).into(),
+        false => StoreError::Failed(text).into(),
+    }
+}
+
+/// Whether the store has refused a request for lack of permission.
+pub fn is_forbidden(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(StoreError::Forbidden(_)))
 }
 
 fn explain(text: &str) -> String {

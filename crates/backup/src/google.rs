@@ -3,8 +3,9 @@
 use crate::{
     credentials::{self, Provider},
     environment::{check_url, settings, variable},
-    error::text,
+    error::store_error,
 };
+use anyhow::bail;
 use async_trait::async_trait;
 use object_store::{
     CredentialProvider,
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use std::{fmt, fs, sync::Arc};
 
 /// Creates the client of a bucket.
-pub fn open(bucket: &str) -> Result<GoogleCloudStorage, String> {
+pub fn open(bucket: &str) -> anyhow::Result<GoogleCloudStorage> {
     credentials::check(Provider::Google, |name| variable(name).is_some())?;
     // `object_store` reads these variables itself, so they are checked untrimmed.
     for name in ["GCE_METADATA_HOST", "GCE_METADATA_IP"] {
@@ -30,10 +31,10 @@ pub fn open(bucket: &str) -> Result<GoogleCloudStorage, String> {
     let files = ["GOOGLE_SERVICE_ACCOUNT", "GOOGLE_APPLICATION_CREDENTIALS"];
     if let Some(path) = files.into_iter().find_map(variable) {
         if path.starts_with('{') {
-            return Err(format!(
+            bail!(
                 "{} take a file name: put the key itself in GOOGLE_SERVICE_ACCOUNT_KEY",
                 files.join(" and ")
-            ));
+            );
         }
         let file = KeyFile {
             path,
@@ -42,7 +43,7 @@ pub fn open(bucket: &str) -> Result<GoogleCloudStorage, String> {
         };
         builder = builder.with_credentials(Arc::new(file));
     }
-    builder.build().map_err(text)
+    builder.build().map_err(store_error)
 }
 
 /// The key file of a service account. It is loaded again when its content changes.

@@ -2,6 +2,7 @@
 //! file is an increment: one compressed `internal::Increment` message.
 
 use crate::encryption::{Identities, Recipients};
+use anyhow::{anyhow, bail};
 use prost::Message as _;
 use std::io::{self, Read as _, Write as _};
 use std::mem::take;
@@ -41,14 +42,14 @@ pub fn seal(mut changes: Increment, recipients: &Recipients) -> io::Result<Incre
 }
 
 /// Decrypts the changes, and verifies their checksum.
-pub fn open(mut increment: Increment, identities: &Identities) -> Result<Increment, String> {
+pub fn open(mut increment: Increment, identities: &Identities) -> anyhow::Result<Increment> {
     if increment.sealed.is_empty() {
         return Ok(increment);
     }
     let sealed = take(&mut increment.sealed);
     let changes = decompress(&identities.decrypt(&sealed, BYTES_MAX)?)?;
     let merged = increment.merge(bytes::Bytes::from(changes));
-    merged.map_err(|error| format!("damaged: {error}"))?;
+    merged.map_err(|error| anyhow!("damaged: {error}"))?;
     verified(increment)
 }
 
@@ -64,27 +65,27 @@ fn compress(data: &[u8]) -> io::Result<Vec<u8>> {
     encoder.finish()
 }
 
-fn decompress(file: &[u8]) -> Result<Vec<u8>, String> {
+fn decompress(file: &[u8]) -> anyhow::Result<Vec<u8>> {
     let mut content = Vec::new();
-    let decoder = zstd::Decoder::new(file).map_err(|error| error.to_string())?;
+    let decoder = zstd::Decoder::new(file)?;
     let read = decoder.take(BYTES_MAX + 1).read_to_end(&mut content);
-    let read = read.map_err(|error| format!("damaged: {error}"))?;
+    let read = read.map_err(|error| anyhow!("damaged: {error}"))?;
     if read as u64 > BYTES_MAX {
-        return Err(format!("damaged: larger than {BYTES_MAX} bytes"));
+        bail!("damaged: larger than {BYTES_MAX} bytes");
     }
     Ok(content)
 }
 
 /// Reads an increment. If the increment is not encrypted, also verifies its checksum.
-pub fn decode(file: &[u8]) -> Result<Increment, String> {
+pub fn decode(file: &[u8]) -> anyhow::Result<Increment> {
     let content = decompress(file)?;
     let increment = Increment::decode(bytes::Bytes::from(content));
-    let increment = increment.map_err(|error| format!("damaged: {error}"))?;
+    let increment = increment.map_err(|error| anyhow!("damaged: {error}"))?;
     if !(1..=FORMAT).contains(&increment.format) {
-        return Err(format!(
+        bail!(
             "format {} is unknown: use a newer version of Sternpost",
             increment.format
-        ));
+        );
     }
     match increment.sealed.is_empty() {
         true => verified(increment),
@@ -92,10 +93,10 @@ pub fn decode(file: &[u8]) -> Result<Increment, String> {
     }
 }
 
-fn verified(increment: Increment) -> Result<Increment, String> {
+fn verified(increment: Increment) -> anyhow::Result<Increment> {
     match checksum(&increment.rows) == increment.checksum {
         true => Ok(increment),
-        false => Err("damaged: its checksum doesn't match".to_owned()),
+        false => Err(anyhow!("damaged: its checksum doesn't match")),
     }
 }
 
@@ -122,7 +123,7 @@ mod tests {
     fn an_increment_is_read_as_it_was_written() {
         let file = encode(&increment()).unwrap();
         assert!(file.len() < 200, "compressed");
-        assert_eq!(decode(&file), Ok(increment()));
+        assert_eq!(decode(&file).unwrap(), increment());
     }
 
     #[test]
@@ -133,13 +134,13 @@ mod tests {
             damaged[at] ^= 1;
             // A few header bits are unused, so flipping them doesn't cause an error.
             let found = decode(&damaged);
-            assert!(found.is_err() || found == Ok(increment()), "byte {at}");
+            assert!(found.ok().is_none_or(|it| it == increment()), "byte {at}");
             assert!(decode(&file[..at]).is_err());
         }
         let wrong = |change: fn(&mut Increment)| {
             let mut wrong = increment();
             change(&mut wrong);
-            decode(&encode(&wrong).unwrap()).unwrap_err()
+            decode(&encode(&wrong).unwrap()).unwrap_err().to_string()
         };
         assert!(wrong(|it| it.format = FORMAT + 1).contains("newer version"));
         assert!(wrong(|it| it.checksum ^= 1).contains("checksum"));

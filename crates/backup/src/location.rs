@@ -4,11 +4,12 @@ use crate::{
     azure,
     credentials::Provider,
     environment::check_url,
-    error::text,
+    error::store_error,
     google,
     recorded_upload::Bucket,
     s3::{self, S3Options},
 };
+use anyhow::{anyhow, bail};
 use object_store::{ObjectStore, list::PaginatedListStore, local::LocalFileSystem, path::Path};
 use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
@@ -74,12 +75,12 @@ pub enum Location {
 
 impl Location {
     /// Parses a URL. Errors don't quote it, because it may contain a password by mistake.
-    pub fn parse(url: &str) -> Result<Self, String> {
+    pub fn parse(url: &str) -> anyhow::Result<Self> {
         let Some((scheme, rest)) = url.split_once("://") else {
             return match url {
-                "" => Err(format!("the URL is empty: use {FORMS}")),
+                "" => Err(anyhow!("the URL is empty: use {FORMS}")),
                 _ if is_mistyped(url) => {
-                    Err(format!("the URL lacks `://` after its scheme: use {FORMS}"))
+                    Err(anyhow!("the URL lacks `://` after its scheme: use {FORMS}"))
                 }
                 directory => Ok(Self::Directory(directory.to_owned())),
             };
@@ -89,14 +90,14 @@ impl Location {
             "s3" => Provider::S3,
             "gs" => Provider::Google,
             "az" => Provider::Azure,
-            _ => return Err(format!("unknown kind of URL: use {FORMS}")),
+            _ => bail!("unknown kind of URL: use {FORMS}"),
         };
         let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() || rest.contains(['@', '?', '#']) {
-            return Err(format!(
+            bail!(
                 "the URL must consist of a bucket and a folder: use {FORMS}. Credentials belong in environment \
                  variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-            ));
+            );
         }
         Ok(Self::Bucket {
             provider,
@@ -137,7 +138,7 @@ impl Location {
     /// Opens the store, and returns it with the path of the backup folder. If `create` is set, a
     /// missing directory is created. Credentials and endpoints come from each provider's
     /// environment variables.
-    pub(crate) fn open(&self, create: bool) -> Result<(Store, Path), String> {
+    pub(crate) fn open(&self, create: bool) -> anyhow::Result<(Store, Path)> {
         match self {
             Self::Directory(directory) => {
                 if create {
@@ -145,12 +146,12 @@ impl Location {
                         .recursive(true)
                         .mode(0o700)
                         .create(directory);
-                    made.map_err(|error| format!("{directory}: {error}"))?;
+                    made.map_err(|error| anyhow!("{directory}: {error}"))?;
                 }
                 if !std::path::Path::new(directory).is_dir() {
-                    return Err(format!("{directory}: there is no such directory"));
+                    bail!("{directory}: there is no such directory");
                 }
-                let store = LocalFileSystem::new_with_prefix(directory).map_err(text)?;
+                let store = LocalFileSystem::new_with_prefix(directory).map_err(store_error)?;
                 Ok((Store::directory(store.with_fsync(true)), Path::default()))
             }
             Self::Bucket {
@@ -203,7 +204,7 @@ mod tests {
             ("gs://b/a", bucket(Provider::Google, "b", "a")),
             ("az://b/a", bucket(Provider::Azure, "b", "a")),
         ] {
-            assert_eq!(Location::parse(url), Ok(expected), "{url}");
+            assert_eq!(Location::parse(url).unwrap(), expected, "{url}");
         }
         for wrong in [
             "",
@@ -217,7 +218,7 @@ mod tests {
             "s3://b/a?secret=passw0rd",
             "ftp://b/a",
         ] {
-            let refused = Location::parse(wrong).unwrap_err();
+            let refused = Location::parse(wrong).unwrap_err().to_string();
             assert!(refused.contains("use a directory"), "{refused}");
             assert!(!refused.contains("passw0rd"), "{refused}");
         }

@@ -1,6 +1,7 @@
 //! The flags for backups.
 
 use crate::{Location, Recipients, Retention, Schedule};
+use anyhow::{anyhow, bail};
 use std::time::Duration;
 use sternpost_config::Config;
 
@@ -24,36 +25,34 @@ pub struct BackupPlan {
 
 impl BackupPlan {
     /// Reads the flags; `None` if backups are disabled.
-    pub fn new(config: &Config) -> Result<Option<Self>, String> {
+    pub fn new(config: &Config) -> anyhow::Result<Option<Self>> {
         let url = &config.sternpost_backup_url;
         if url.is_empty() {
             return Ok(None);
         }
         let location = Location::parse(url);
-        let mut location = location.map_err(|error| format!("--sternpost-backup-url: {error}"))?;
+        let mut location = location.map_err(|error| anyhow!("--sternpost-backup-url: {error}"))?;
         if let Location::Bucket { options, .. } = &mut location {
             let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
             options.endpoint = given(&config.sternpost_backup_s3_endpoint);
             options.region = given(&config.sternpost_backup_s3_region);
         }
         let schedule = Schedule::parse(&config.sternpost_backup_schedule);
-        let schedule = schedule.map_err(|error| format!("--sternpost-backup-schedule: {error}"))?;
+        let schedule = schedule.map_err(|error| anyhow!("--sternpost-backup-schedule: {error}"))?;
         if config.sternpost_backup_retention == 0 {
-            return Err(
-                "--sternpost-backup-retention: at least one backup must be kept".to_owned(),
-            );
+            bail!("--sternpost-backup-retention: at least one backup must be kept");
         }
         let period = Retention::parse_period(&config.sternpost_backup_keep_for);
-        let period = period.map_err(|error| format!("--sternpost-backup-keep-for: {error}"))?;
+        let period = period.map_err(|error| anyhow!("--sternpost-backup-keep-for: {error}"))?;
         let recipients = Recipients::parse(&config.sternpost_backup_recipients);
         let recipients =
-            recipients.map_err(|error| format!("--sternpost-backup-recipients: {error}"))?;
+            recipients.map_err(|error| anyhow!("--sternpost-backup-recipients: {error}"))?;
         let interval = config.sternpost_backup_archive_interval;
         // A number without a unit in a config file counts nanoseconds, as in etcd.
         if !interval.is_zero() && interval < Duration::from_millis(1) {
-            return Err(format!(
+            bail!(
                 "--sternpost-backup-archive-interval: {interval:?} is too short: write a unit, such as 30s"
-            ));
+            );
         }
         let bandwidth = config.sternpost_backup_bandwidth;
         Ok(Some(Self {
@@ -108,7 +107,7 @@ mod tests {
             ("retention", |it| it.sternpost_backup_retention = 0),
         ];
         for (flag, change) in wrong {
-            let refused = config(change).unwrap_err();
+            let refused = config(change).unwrap_err().to_string();
             let name = format!("--sternpost-backup-{flag}: ");
             assert!(refused.starts_with(&name), "{refused}");
         }

@@ -10,7 +10,7 @@ use crate::{
     description::Description,
     download,
     encryption::{self, Keys, NO_IDENTITY, Recipients},
-    error::{FORBIDDEN, FetchError, text},
+    error::{FetchError, is_forbidden, store_error},
     increment,
     listing::{self, is_cluster},
     location::{Location, Store},
@@ -18,6 +18,7 @@ use crate::{
     recorded_upload::UploadTarget,
     upload::Upload,
 };
+use anyhow::{Context as _, anyhow};
 use aws_lc_rs::digest::{self, Digest};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
@@ -70,16 +71,16 @@ pub struct Listing {
 
 impl Repository {
     /// Opens a location that exists.
-    pub fn open(location: &Location) -> Result<Self, String> {
+    pub fn open(location: &Location) -> anyhow::Result<Self> {
         Self::of(location, false)
     }
 
     /// Opens a location, and creates its directory if it is missing.
-    pub fn create(location: &Location) -> Result<Self, String> {
+    pub fn create(location: &Location) -> anyhow::Result<Self> {
         Self::of(location, true)
     }
 
-    fn of(location: &Location, create: bool) -> Result<Self, String> {
+    fn of(location: &Location, create: bool) -> anyhow::Result<Self> {
         let (store, folder) = location.open(create)?;
         Ok(Self {
             store,
@@ -98,7 +99,7 @@ impl Repository {
     }
 
     /// Lists the backups of all clusters, or of one. Other objects are ignored.
-    pub async fn list(&self, cluster: Option<&str>) -> Result<Listing, String> {
+    pub async fn list(&self, cluster: Option<&str>) -> anyhow::Result<Listing> {
         let files = self.all_files(cluster).await?;
         let mut found = Listing::default();
         // For each full backup, collect the snapshot's size and whether its metadata file exists.
@@ -134,13 +135,13 @@ impl Repository {
         Ok(found)
     }
 
-    async fn all_files(&self, cluster: Option<&str>) -> Result<BTreeMap<FileName, u64>, String> {
+    async fn all_files(&self, cluster: Option<&str>) -> anyhow::Result<BTreeMap<FileName, u64>> {
         let files = self.files(&self.folder, cluster).await;
         let Some(escaped) = &self.escaped else {
             return files;
         };
         match (files, self.files(escaped, cluster).await) {
-            (Err(error), Ok(older)) if error.contains(FORBIDDEN) => {
+            (Err(error), Ok(older)) if is_forbidden(&error) => {
                 self.is_confined.store(true, Relaxed);
                 Ok(older)
             }
@@ -153,10 +154,10 @@ impl Repository {
         &self,
         folder: &Path,
         cluster: Option<&str>,
-    ) -> Result<BTreeMap<FileName, u64>, String> {
+    ) -> anyhow::Result<BTreeMap<FileName, u64>> {
         let listed = cluster.map_or_else(|| folder.clone(), |it| folder.clone().join(it));
         let objects = listing::objects(&self.store, &self.location, &listed).await;
-        let objects = objects.map_err(text)?.into_iter();
+        let objects = objects.map_err(store_error)?.into_iter();
         Ok(objects
             .filter_map(|it| Some((parse(folder, &it.location)?, it.size)))
             .collect())
@@ -164,15 +165,15 @@ impl Repository {
 
     /// Starts the upload of a snapshot of about `bytes` bytes. The backup counts as complete only
     /// after [`Self::describe_upload`] has written its metadata file.
-    pub async fn upload(&self, cluster: &str, name: Name, bytes: u64) -> Result<Upload, String> {
+    pub async fn upload(&self, cluster: &str, name: Name, bytes: u64) -> anyhow::Result<Upload> {
         let cipher = self.keys.recipients.as_ref().map(Recipients::cipher);
-        let cipher = cipher.transpose().map_err(|error| error.to_string())?;
+        let cipher = cipher.transpose()?;
         let file = self.path(cluster, &name.to_string());
         let upload = match self.upload_target(cluster, &name) {
             Some(target) => target.begin().await,
             None => self.store.objects.put_multipart(&file).await,
         };
-        Ok(Upload::new(upload.map_err(text)?, bytes, cipher))
+        Ok(Upload::new(upload.map_err(store_error)?, bytes, cipher))
     }
 
     fn upload_target(&self, cluster: &str, name: &Name) -> Option<UploadTarget> {
@@ -188,8 +189,8 @@ impl Repository {
         &self,
         name: Name,
         description: &Description,
-    ) -> Result<Backup, String> {
-        let json = serde_json::to_vec_pretty(description).map_err(|error| error.to_string())?;
+    ) -> anyhow::Result<Backup> {
+        let json = serde_json::to_vec_pretty(description)?;
         let cluster = &description.cluster_id;
         let target = self.path(cluster, &format!("{name}{DESCRIPTION}"));
         self.put(&target, json).await?;
@@ -207,8 +208,8 @@ impl Repository {
         description: &Description,
         name: Name,
         on_progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<Backup, String> {
-        let read = |error: std::io::Error| format!("{}: {error}", file.display());
+    ) -> anyhow::Result<Backup> {
+        let read = |error: std::io::Error| anyhow!("{}: {error}", file.display());
         let mut source = File::open(file).await.map_err(read)?;
         let mut upload = self
             .upload(&description.cluster_id, name, description.bytes)
@@ -255,7 +256,7 @@ impl Repository {
         cluster: &str,
         name: Name,
         file: Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         self.put(&self.path(cluster, &name.to_string()), file).await
     }
 
@@ -263,7 +264,7 @@ impl Repository {
     pub fn increments(
         &self,
         names: Vec<Backup>,
-    ) -> impl Stream<Item = Result<Increment, String>> + Send + '_ {
+    ) -> impl Stream<Item = anyhow::Result<Increment>> + Send + '_ {
         let downloads = names
             .into_iter()
             .map(move |name| async move { self.read(&name, "").await });
@@ -272,42 +273,42 @@ impl Repository {
     }
 
     /// Downloads one increment.
-    pub(crate) async fn increment(&self, backup: &Backup) -> Result<Increment, String> {
+    pub(crate) async fn increment(&self, backup: &Backup) -> anyhow::Result<Increment> {
         self.decode(self.read(backup, "").await?)
     }
 
-    fn decode(&self, file: Option<Bytes>) -> Result<Increment, String> {
-        let increment = increment::decode(&file.ok_or(MISSING)?)?;
+    fn decode(&self, file: Option<Bytes>) -> anyhow::Result<Increment> {
+        let increment = increment::decode(&file.context(MISSING)?)?;
         match &self.keys.identities {
             Some(identities) => increment::open(increment, identities),
             None if increment.sealed.is_empty() => Ok(increment),
-            None => Err(NO_IDENTITY.to_owned()),
+            None => Err(anyhow!(NO_IDENTITY)),
         }
     }
 
     /// Downloads an increment, and checks its checksums. This needs no secret key.
-    pub async fn is_intact(&self, increment: &Backup) -> Result<bool, String> {
+    pub async fn is_intact(&self, increment: &Backup) -> anyhow::Result<bool> {
         Ok(self.rows_checksum(increment).await?.is_some())
     }
 
     /// The checksum of an increment's rows; `None` if the file is missing or damaged.
-    pub async fn rows_checksum(&self, increment: &Backup) -> Result<Option<u32>, String> {
+    pub async fn rows_checksum(&self, increment: &Backup) -> anyhow::Result<Option<u32>> {
         let file = self.read(increment, "").await?;
         let decoded = file.and_then(|file| increment::decode(&file).ok());
         Ok(decoded.map(|it| it.checksum))
     }
 
-    async fn put(&self, path: &Path, content: Vec<u8>) -> Result<(), String> {
+    async fn put(&self, path: &Path, content: Vec<u8>) -> anyhow::Result<()> {
         let put = self
             .store
             .objects
             .put(path, PutPayload::from(content))
             .await;
-        put.map(drop).map_err(text)
+        put.map(drop).map_err(store_error)
     }
 
     /// Starts a download; `None` if the file doesn't exist.
-    async fn get(&self, backup: &Backup, suffix: &str) -> Result<Option<GetResult>, String> {
+    async fn get(&self, backup: &Backup, suffix: &str) -> anyhow::Result<Option<GetResult>> {
         let name = format!("{}{suffix}", backup.name);
         let found = self.get_at(&self.path(&backup.cluster, &name)).await?;
         match self.escaped_path(&backup.cluster, &name) {
@@ -316,22 +317,22 @@ impl Repository {
         }
     }
 
-    async fn get_at(&self, path: &Path) -> Result<Option<GetResult>, String> {
+    async fn get_at(&self, path: &Path) -> anyhow::Result<Option<GetResult>> {
         match download::get(&self.store.objects, path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => found.map(Some).map_err(text),
+            found => found.map(Some).map_err(store_error),
         }
     }
 
-    async fn read(&self, backup: &Backup, suffix: &str) -> Result<Option<Bytes>, String> {
+    async fn read(&self, backup: &Backup, suffix: &str) -> anyhow::Result<Option<Bytes>> {
         match self.get(backup, suffix).await? {
-            Some(found) => found.bytes().await.map(Some).map_err(text),
+            Some(found) => found.bytes().await.map(Some).map_err(store_error),
             None => Ok(None),
         }
     }
 
     /// Reads the metadata file of a backup; `None` if it is missing or damaged.
-    pub async fn describe(&self, backup: &Backup) -> Result<Option<Description>, String> {
+    pub async fn describe(&self, backup: &Backup) -> anyhow::Result<Option<Description>> {
         let json = self.read(backup, DESCRIPTION).await?;
         Ok(json.and_then(|json| serde_json::from_slice(&json).ok()))
     }
@@ -347,11 +348,11 @@ impl Repository {
         let found = self
             .get(backup, "")
             .await
-            .map_err(FetchError::Inaccessible)?;
+            .map_err(|error| FetchError::Inaccessible(error.to_string()))?;
         let found = found.ok_or_else(|| FetchError::Damaged(MISSING.to_owned()))?;
         let mut parts = found
             .into_stream()
-            .map_err(|error| FetchError::Inaccessible(text(error)));
+            .map_err(|error| FetchError::Inaccessible(store_error(error).to_string()));
         let write = |error: std::io::Error| FetchError::local(to, &error);
         let mut file = File::create(to).await.map_err(write)?;
         let mut received = 0;
@@ -365,13 +366,13 @@ impl Repository {
     }
 
     /// Downloads a snapshot, and returns whether it exists and has this SHA-256.
-    pub async fn has_sha256(&self, backup: &Backup, expected: &str) -> Result<bool, String> {
+    pub async fn has_sha256(&self, backup: &Backup, expected: &str) -> anyhow::Result<bool> {
         let Some(found) = self.get(backup, "").await? else {
             return Ok(false);
         };
         let mut parts = found.into_stream();
         let mut digest = digest::Context::new(&digest::SHA256);
-        while let Some(part) = parts.try_next().await.map_err(text)? {
+        while let Some(part) = parts.try_next().await.map_err(store_error)? {
             digest.update(&part);
         }
         Ok(hex(&digest.finish()) == expected)
@@ -409,9 +410,9 @@ fn parse(folder: &Path, path: &Path) -> Option<FileName> {
 }
 
 /// Credentials may be limited to the folder in the URL. The escaped folder then counts as empty.
-fn unless_forbidden<T: Default>(result: Result<T, String>) -> Result<T, String> {
+fn unless_forbidden<T: Default>(result: anyhow::Result<T>) -> anyhow::Result<T> {
     match result {
-        Err(error) if error.contains(FORBIDDEN) => Ok(T::default()),
+        Err(error) if is_forbidden(&error) => Ok(T::default()),
         result => result,
     }
 }

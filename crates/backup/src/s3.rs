@@ -6,8 +6,9 @@ use crate::{
     checksums::ChecksumsOnDemand,
     credentials::{self, Provider},
     environment::{check_line, check_url, settings, variable},
-    error::text,
+    error::store_error,
 };
+use anyhow::{anyhow, bail};
 use object_store::{
     Certificate, ClientOptions,
     aws::{AmazonS3Builder, AmazonS3ConfigKey},
@@ -24,7 +25,7 @@ pub struct S3Options {
 }
 
 /// Creates the client of a bucket.
-pub fn open(bucket: &str, options: &S3Options) -> Result<ChecksumsOnDemand, String> {
+pub fn open(bucket: &str, options: &S3Options) -> anyhow::Result<ChecksumsOnDemand> {
     let missing = credentials::check(Provider::S3, |name| variable(name).is_some()).err();
     let profile = Profile::selected();
     // With credentials in variables, the default profile may describe an unrelated account.
@@ -35,7 +36,7 @@ pub fn open(bucket: &str, options: &S3Options) -> Result<ChecksumsOnDemand, Stri
     };
     let mut builder = AmazonS3Builder::new();
     if let Some(file) = setting(&["AWS_CA_BUNDLE"], "ca_bundle") {
-        let client = trusting(&file).map_err(|error| format!("the CA bundle {file}: {error}"))?;
+        let client = trusting(&file).map_err(|error| anyhow!("the CA bundle {file}: {error}"))?;
         builder = builder.with_client_options(client);
     }
     for (key, value) in settings("AWS_")? {
@@ -61,10 +62,10 @@ pub fn open(bucket: &str, options: &S3Options) -> Result<ChecksumsOnDemand, Stri
         )?;
     }
     if let Some(missing) = missing {
-        profile.keys().map_err(|why| format!("{missing} ({why})"))?;
+        profile.keys().map_err(|why| anyhow!("{missing} ({why})"))?;
         builder = builder.with_credentials(Arc::new(profile));
     }
-    ChecksumsOnDemand::new(builder.with_bucket_name(bucket)).map_err(text)
+    ChecksumsOnDemand::new(builder.with_bucket_name(bucket)).map_err(store_error)
 }
 
 fn endpoint(options: &S3Options) -> Option<String> {
@@ -78,11 +79,11 @@ fn endpoint(options: &S3Options) -> Option<String> {
 }
 
 /// Options for a client that trusts the CAs in `file` in addition to the system's.
-fn trusting(file: &str) -> Result<ClientOptions, String> {
-    let pem = fs::read(file).map_err(|error| error.to_string())?;
-    let authorities = Certificate::from_pem_bundle(&pem).map_err(text)?;
+fn trusting(file: &str) -> anyhow::Result<ClientOptions> {
+    let pem = fs::read(file)?;
+    let authorities = Certificate::from_pem_bundle(&pem).map_err(store_error)?;
     if authorities.is_empty() {
-        return Err("the file has no certificate in PEM format".to_owned());
+        bail!("the file has no certificate in PEM format");
     }
     Ok(authorities
         .into_iter()

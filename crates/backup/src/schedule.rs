@@ -1,5 +1,6 @@
 //! When backups are due.
 
+use anyhow::anyhow;
 use chrono::{DateTime, Utc};
 use croner::{Cron, parser::CronParser};
 
@@ -9,10 +10,10 @@ pub struct Schedule(Cron);
 
 impl Schedule {
     /// Parses five fields, such as `0 */12 * * *`, or a name, such as `@hourly`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
         let fields = text.split_whitespace().count();
         let wrong = |why: &str| {
-            format!(
+            anyhow!(
                 "{text:?} is not a schedule ({why}): write minute, hour, day, month and weekday, such as \"0 */12 * * *\", or @hourly"
             )
         };
@@ -97,7 +98,7 @@ mod tests {
             "@sometimes",
             "0 0 30 2 *",
         ] {
-            let refused = Schedule::parse(wrong).unwrap_err();
+            let refused = Schedule::parse(wrong).unwrap_err().to_string();
             assert!(refused.contains("is not a schedule"), "{refused}");
         }
     }

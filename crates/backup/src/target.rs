@@ -5,6 +5,7 @@ use crate::{
     Backup, Catalog, Entries, Name, Reason, Repository, RestoreGoal, Scope, Timeline, format_time,
     legacy::RestoreSet,
 };
+use anyhow::{anyhow, bail};
 
 /// A file that is this much older than its predecessor shows a jump of the clock.
 const CLOCK_SKEW_MILLIS_MAX: i64 = 5000;
@@ -37,14 +38,14 @@ impl Target {
         catalog: &Catalog,
         scope: &Scope,
         moment: Option<RestoreGoal>,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let is_backup_alone = moment.is_none() && scope.backup.is_some();
         let moment = moment.unwrap_or(RestoreGoal::Latest);
         let chosen = match moment {
             RestoreGoal::Point(point) => {
                 let found = catalog.get(point.timeline);
                 found.ok_or_else(|| {
-                    format!(
+                    anyhow!(
                         "there is no timeline {}: `backup list` shows them",
                         point.timeline
                     )
@@ -72,7 +73,7 @@ impl Target {
             mut warnings,
             ..
         } = search;
-        let goal = goal.ok_or_else(|| format!("{moment} is not archived, or lies in or behind a gap: choose a restorable state\n{timeline}"))?;
+        let goal = goal.ok_or_else(|| anyhow!("{moment} is not archived, or lies in or behind a gap: choose a restorable state\n{timeline}"))?;
         let replaces = |it: &&Timeline| {
             it.supersedes
                 .iter()
@@ -162,7 +163,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    async fn goal(&mut self, moment: RestoreGoal, index_max: u64) -> Result<Option<Goal>, String> {
+    async fn goal(&mut self, moment: RestoreGoal, index_max: u64) -> anyhow::Result<Option<Goal>> {
         let index = match moment {
             RestoreGoal::Point(point) => Some(point.index),
             RestoreGoal::Latest if self.timeline.ends_in_format_1() => {
@@ -210,7 +211,7 @@ impl Search<'_> {
         RestoreSet::select(legacy, moment).map(Goal::Legacy)
     }
 
-    async fn at_revision(&mut self, revision: i64) -> Result<Option<u64>, String> {
+    async fn at_revision(&mut self, revision: i64) -> anyhow::Result<Option<u64>> {
         loop {
             let mut ranges = self.timeline.ranges().into_iter();
             let Some(range) =
@@ -236,7 +237,7 @@ impl Search<'_> {
     }
 
     /// Advances from the end of a file to the last entry that was seen by the time `millis`.
-    async fn at_time(&mut self, from: Name, millis: i64) -> Result<Option<u64>, String> {
+    async fn at_time(&mut self, from: Name, millis: i64) -> anyhow::Result<Option<u64>> {
         let is_misplaced = |it: Name| match it.index > from.index {
             true => it.unix_millis < from.unix_millis - CLOCK_SKEW_MILLIS_MAX,
             false => it.index < from.index && it.unix_millis - CLOCK_SKEW_MILLIS_MAX > millis,
@@ -304,7 +305,7 @@ impl Search<'_> {
     }
 
     /// Downloads an increment. A damaged one is no longer used.
-    async fn read(&mut self, file: &Backup) -> Result<Option<Entries>, String> {
+    async fn read(&mut self, file: &Backup) -> anyhow::Result<Option<Entries>> {
         let error = match self
             .repository
             .increment(file)
@@ -316,7 +317,7 @@ impl Search<'_> {
         };
         // A wrong key or a failed request must not change which state is meant.
         if self.repository.is_intact(file).await? {
-            return Err(error);
+            bail!(error);
         }
         self.warnings.push(error);
         self.timeline.mark_damaged(file);

@@ -1,6 +1,6 @@
 //! A multipart upload of a file that is produced piece by piece.
 
-use crate::{encryption::Cipher, error::text};
+use crate::{encryption::Cipher, error::store_error};
 use aws_lc_rs::digest::{self, Context, Digest};
 use bytes::Bytes;
 use object_store::{MultipartUpload, WriteMultipart};
@@ -35,32 +35,29 @@ impl Upload {
     }
 
     /// Appends data to the upload.
-    pub async fn send(&mut self, data: Bytes) -> Result<(), String> {
+    pub async fn send(&mut self, data: Bytes) -> anyhow::Result<()> {
         let data = match &mut self.cipher {
-            Some(cipher) => cipher
-                .update(&data)
-                .map_err(|error| error.to_string())?
-                .into(),
+            Some(cipher) => cipher.update(&data)?.into(),
             None => data,
         };
         self.put(data).await
     }
 
-    async fn put(&mut self, data: Bytes) -> Result<(), String> {
+    async fn put(&mut self, data: Bytes) -> anyhow::Result<()> {
         let ready = self.writer.wait_for_capacity(CONCURRENT_PARTS).await;
-        ready.map_err(text)?;
+        ready.map_err(store_error)?;
         self.digest.update(&data);
         self.writer.put(data);
         Ok(())
     }
 
     /// Completes the file. Returns its SHA-256.
-    pub async fn finish(mut self) -> Result<Digest, String> {
+    pub async fn finish(mut self) -> anyhow::Result<Digest> {
         if let Some(cipher) = self.cipher.take() {
-            let end = cipher.finish().map_err(|error| error.to_string())?;
+            let end = cipher.finish()?;
             self.put(end.into()).await?;
         }
-        self.writer.finish().await.map_err(text)?;
+        self.writer.finish().await.map_err(store_error)?;
         Ok(self.digest.finish())
     }
 

@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_datadir::bootstrap::StoppedMember;
+use sternpost_raft::{Inspected, OpenError};
 
 /// The advice that is added to errors about damaged data.
 pub const ADVICE: &str = "Do not start the member on this data: remove it from the cluster and add it again with an empty data \
@@ -41,7 +42,7 @@ impl Check {
         print::check(form)?;
         let dir = self.dir.as_ref().or(self.data_dir.as_ref());
         let dir = dir.map_or(Path::new(""), PathBuf::as_path);
-        let stopped = StoppedMember::open(dir, self.wal_dir.as_deref()).map_err(Failure::Work)?;
+        let stopped = StoppedMember::open(dir, self.wal_dir.as_deref()).map_err(Failure::work)?;
         let found = read_all(&stopped).map_err(|error| Failure::Work(with_advice(&error)))?;
         let id = |name, column, key, value: u64| Field {
             display: format!("{value:x}"),
@@ -66,7 +67,7 @@ impl Check {
 }
 
 /// Reads the log and the store, and shows the progress.
-pub fn read_all(stopped: &StoppedMember) -> Result<sternpost_raft::Inspected, String> {
+pub fn read_all(stopped: &StoppedMember) -> Result<Inspected, OpenError> {
     let bytes = size_of(&stopped.store);
     eprintln!(
         "checking the log in {} and the store in {}: {}",
@@ -76,15 +77,15 @@ pub fn read_all(stopped: &StoppedMember) -> Result<sternpost_raft::Inspected, St
     );
     let mut progress = progress("checked rows", bytes);
     let mut on_progress = |row| progress.add(row);
-    let found = sternpost_raft::inspect(&stopped.wal, &stopped.store, &mut on_progress);
-    found.map_err(|error| error.to_string())
+    sternpost_raft::inspect(&stopped.wal, &stopped.store, &mut on_progress)
 }
 
 /// Appends `ADVICE` to an error, unless the error already says what to do.
-fn with_advice(error: &str) -> String {
-    match error.contains("empty data directory") || error.contains("--wal-dir") {
-        true => error.to_owned(),
-        false => format!("{}. {ADVICE}", error.trim_end_matches('.')),
+fn with_advice(error: &OpenError) -> String {
+    let text = error.to_string();
+    match error.has_remedy() {
+        true => text,
+        false => format!("{}. {ADVICE}", text.trim_end_matches('.')),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `cluster recover`: recovers a `--sternpost-join` cluster that has lost its quorum.
 
 use crate::{backup::runtime, source::given};
+use anyhow::{Context as _, anyhow, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use std::{env, io, path::PathBuf};
 use sternpost_autojoin::{Preference, Recovery, RecoveryOptions};
@@ -84,13 +85,13 @@ impl Recover {
         }
     }
 
-    pub fn run(&self) -> Result<String, String> {
+    pub fn run(&self) -> anyhow::Result<String> {
         let join = given(&self.join, "ETCD_STERNPOST_JOIN");
-        let join = join
-            .ok_or("--join is required: set it to the value of --sternpost-join on the members")?;
-        let urls: Result<Vec<Url>, String> =
-            join.split(',').map(str::trim).map(Url::parse).collect();
-        let urls = urls.map_err(|error| format!("--join: {error}"))?;
+        let join = join.context(
+            "--join is required: set it to the value of --sternpost-join on the members",
+        )?;
+        let urls: Result<Vec<Url>, _> = join.split(',').map(str::trim).map(Url::parse).collect();
+        let urls = urls.map_err(|error| anyhow!("--join: {error}"))?;
         let pair =
             given(&self.cert, "ETCD_PEER_CERT_FILE").zip(given(&self.key, "ETCD_PEER_KEY_FILE"));
         let default_ca = given::<PathBuf>(&None, "ETCD_STERNPOST_PEER_DEFAULT_CA_FILE");
@@ -107,7 +108,7 @@ impl Recover {
             eprintln!("{}", recovery.plan()?);
             // Prompt on another thread, so that the connections stay alive while we wait.
             if !self.yes && !tokio::task::spawn_blocking(confirm).await.unwrap_or(false) {
-                return Err("nothing was changed: answer yes, or add --yes".to_owned());
+                bail!("nothing was changed: answer yes, or add --yes");
             }
             eprintln!("recovering the cluster");
             let revision = recovery.run().await?;

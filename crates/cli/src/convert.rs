@@ -31,17 +31,16 @@ fn supported(text: &str) -> Result<(u64, u64), &'static str> {
 impl Convert {
     /// Writes the copy. An incomplete one lacks its SHA-256, so no restore accepts it.
     pub fn run(&self) -> Result<String, Failure> {
-        let file = File::open(&self.file).map_err(Failure::Work)?;
-        file.check().map_err(Failure::Work)?;
-        let failed = |why: String| Failure::Work(format!("{}: {why}", self.output.display()));
+        let file = File::open(&self.file).map_err(Failure::work)?;
+        file.check().map_err(Failure::work)?;
+        let failed =
+            |why: anyhow::Error| Failure::Work(format!("{}: {why}", self.output.display()));
         let mut options = fs::File::options();
         let created = options.write(true).create_new(true).mode(0o600);
         let created = created.open(&self.output);
-        let mut output = created.map_err(|error| failed(error.to_string()))?;
+        let mut output = created.map_err(|error| failed(error.into()))?;
         snapshot::convert(&file, self.target_version, &mut output).map_err(failed)?;
-        output
-            .sync_all()
-            .map_err(|error| failed(error.to_string()))?;
+        output.sync_all().map_err(|error| failed(error.into()))?;
         Ok(String::new())
     }
 }

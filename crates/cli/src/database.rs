@@ -3,6 +3,7 @@
 //! The copy is written next to the original, compared with it, and then renamed over it. An
 //! interruption at any time leaves the original unchanged.
 
+use anyhow::anyhow;
 use std::{
     fs::{self, Permissions, TryLockError},
     io::{self, Write as _},
@@ -30,12 +31,12 @@ pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// Rewrites a database; returns its file size before and after.
-pub fn defragment(path: &Path) -> Result<(u64, u64), String> {
-    let at = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+pub fn defragment(path: &Path) -> anyhow::Result<(u64, u64)> {
+    let at = |path: &Path, error: io::Error| anyhow!("{}: {error}", path.display());
     // A running etcd holds a lock on its database file, so `try_lock` detects it.
     let original = fs::File::open(path).map_err(|error| at(path, error))?;
     original.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => format!(
+        TryLockError::WouldBlock => anyhow!(
             "{} is in use by another process: stop the member first",
             path.display()
         ),
@@ -60,9 +61,9 @@ pub fn defragment(path: &Path) -> Result<(u64, u64), String> {
     Ok((before, after))
 }
 
-fn write(rows: &File, copy: &Path) -> Result<(), String> {
+fn write(rows: &File, copy: &Path) -> anyhow::Result<()> {
     let layout = pass(rows, Writer::measuring(), &mut |_| Ok(()))?;
-    let at = |error: io::Error| format!("{}: {error}", copy.display());
+    let at = |error: io::Error| anyhow!("{}: {error}", copy.display());
     let mut options = fs::File::options();
     let options = options.create(true).truncate(true).write(true).mode(0o600);
     let mut file = options.open(copy).map_err(at)?;
@@ -76,33 +77,34 @@ fn write(rows: &File, copy: &Path) -> Result<(), String> {
 fn pass(
     rows: &File,
     mut writer: Writer,
-    out: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-) -> Result<Layout, String> {
-    let text = |error: sternpost_bolt::Error| error.to_string();
+    out: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+) -> anyhow::Result<Layout> {
     for bucket in rows.buckets()? {
-        writer.bucket(&bucket).map_err(text)?;
+        writer.bucket(&bucket)?;
         rows.each(&bucket, &mut |key, value| {
-            writer.put(key, value).map_err(text)?;
+            writer.put(key, value)?;
             match writer.ready() < PIECE_BYTES {
                 true => Ok(()),
                 false => out(&writer.take()),
             }
         })?;
     }
-    let layout = writer.finish().map_err(text)?;
+    let layout = writer.finish()?;
     out(&writer.take())?;
     Ok(layout)
 }
 
 /// Compares the copy with the original.
-fn verify_copy(rows: &File, copy: &Path) -> Result<(), String> {
+fn verify_copy(rows: &File, copy: &Path) -> anyhow::Result<()> {
     let summary = |file: &File| {
         let status = snapshot::status(file)?;
-        Ok::<_, String>((status.hash, status.revision, status.keys))
+        anyhow::Ok((status.hash, status.revision, status.keys))
     };
     match summary(rows)? == summary(&File::open(copy)?)? {
         true => Ok(()),
-        false => Err("the rewritten database differs: nothing was changed".to_owned()),
+        false => Err(anyhow!(
+            "the rewritten database differs: nothing was changed"
+        )),
     }
 }
 
@@ -176,7 +178,12 @@ mod tests {
         let path = database(dir.path());
         let running = fs::File::open(&path).unwrap();
         running.try_lock().unwrap();
-        assert!(defragment(&path).unwrap_err().contains("in use"));
+        assert!(
+            defragment(&path)
+                .unwrap_err()
+                .to_string()
+                .contains("in use")
+        );
         drop(running);
         let mut bytes = fs::read(&path).unwrap();
         bytes[3 * 4096 + 8] ^= 0xff;

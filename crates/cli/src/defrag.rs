@@ -1,6 +1,7 @@
 //! `defrag --data-dir DIR`: returns the space of deleted data to the file system.
 
 use super::{database, failure::Failure, log, owner, print};
+use anyhow::anyhow;
 use clap::Args;
 use std::{ffi::OsString, path::Path, time::Instant};
 use sternpost_datadir::bootstrap::StoppedMember;
@@ -33,9 +34,9 @@ impl Defrag {
     }
 }
 
-fn defragment(dir: &Path) -> Result<(), String> {
+fn defragment(dir: &Path) -> anyhow::Result<()> {
     let start = Instant::now();
-    let etcd = database::of_etcd(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    let etcd = database::of_etcd(dir).map_err(|error| anyhow!("{}: {error}", dir.display()))?;
     let (path, (before, after)) = match etcd {
         Some(path) => {
             let sizes = database::defragment(&path)?;
@@ -47,9 +48,9 @@ fn defragment(dir: &Path) -> Result<(), String> {
                 open_files_max: descriptors::tables_max(),
                 ..StorageOptions::at(&stopped.store)
             };
-            let sizes = offline::defragment(&options).map_err(|fault| fault.to_string())?;
+            let sizes = offline::defragment(&options)?;
             owner::restore_owner(&stopped.store)
-                .map_err(|error| format!("{}: {error}", stopped.store.display()))?;
+                .map_err(|error| anyhow!("{}: {error}", stopped.store.display()))?;
             (stopped.store.clone(), sizes)
         }
     };

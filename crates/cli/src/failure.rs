@@ -14,6 +14,16 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// A failure of the operation.
+    pub fn work(error: anyhow::Error) -> Self {
+        Self::Work(error.to_string())
+    }
+
+    /// A failure because of the arguments.
+    pub fn arguments(error: anyhow::Error) -> Self {
+        Self::Arguments(error.to_string())
+    }
+
     /// The exit code, matching etcd's tools.
     pub fn code(&self) -> i32 {
         match self {

@@ -103,7 +103,7 @@ fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Fai
             None => Ok(line::help(program, &["backup"])),
         },
         Some(Command::Cluster(cluster)) => match cluster.command {
-            Some(cluster::ClusterCommand::Recover(command)) => command.run().map_err(Failure::Work),
+            Some(cluster::ClusterCommand::Recover(command)) => command.run().map_err(Failure::work),
             None => Ok(line::help(program, &["cluster"])),
         },
         Some(Command::Limit(limit)) => match limit.command {

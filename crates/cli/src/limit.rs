@@ -190,7 +190,7 @@ impl LimitCommand {
         };
         let limits =
             runtime().and_then(|it| it.block_on(waiting("waiting for the cluster", asked)));
-        let limits = limits.map_err(Failure::Work)?;
+        let limits = limits.map_err(Failure::work)?;
         let rows = Vec::from_iter(limits.rules.iter().map(|rule| fields(rule, &limits)));
         match form {
             "simple" if rows.is_empty() => Ok("no rules\n".to_owned()),

@@ -1,6 +1,7 @@
 //! The flags of the commands that build a data directory. They have the same meaning as for the
 //! server that later runs on that directory.
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use sternpost_config::{Config, EarlyExit};
 
@@ -29,19 +30,17 @@ pub struct MemberFlags {
 
 impl MemberFlags {
     /// The configuration of a server with these flags.
-    pub fn config(&self) -> Result<Config, String> {
+    pub fn config(&self) -> anyhow::Result<Config> {
         if self.data_dir.is_none()
             && let Some(name) = self.name.as_deref().filter(|name| name.contains('/'))
         {
-            return Err(format!(
-                "the name {name:?} can't be used as a directory name: set --data-dir"
-            ));
+            bail!("the name {name:?} can't be used as a directory name: set --data-dir");
         }
         match sternpost_config::load(&self.arguments(), &[]) {
             Ok(loaded) => Ok(loaded.config),
-            Err(EarlyExit::Print(text) | EarlyExit::Usage(text)) => Err(text),
+            Err(EarlyExit::Print(text) | EarlyExit::Usage(text)) => Err(anyhow!(text)),
             Err(EarlyExit::Refuse { why, .. }) => {
-                Err(why.field.map_or(why.text, |(_, value)| value))
+                Err(anyhow!(why.field.map_or(why.text, |(_, value)| value)))
             }
         }
     }
@@ -87,14 +86,20 @@ mod tests {
             initial_cluster: Some("m1=".to_owned()),
             ..MemberFlags::default()
         };
-        let refused = flags.config().unwrap_err();
+        let refused = flags.config().unwrap_err().to_string();
         assert!(refused.contains("empty URL"), "{refused}");
     }
 
     #[test]
     fn name_with_a_slash_requires_data_dir() {
         let mut flags = named("../m1");
-        assert!(flags.config().unwrap_err().contains("--data-dir"));
+        assert!(
+            flags
+                .config()
+                .unwrap_err()
+                .to_string()
+                .contains("--data-dir")
+        );
         flags.data_dir = Some("d".to_owned());
         flags.config().unwrap();
     }

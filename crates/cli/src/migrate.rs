@@ -9,6 +9,7 @@ use super::{
     print::{self, Field, length},
     source::SourceFlags,
 };
+use anyhow::bail;
 use clap::Args;
 use std::{
     ffi::OsString,
@@ -66,7 +67,7 @@ impl Migrate {
         match &self.from {
             Some(from) => {
                 print::check(form)?;
-                copy(options(self, from).map_err(Failure::Arguments)?, form)
+                copy(options(self, from).map_err(Failure::arguments)?, form)
             }
             None => change_format(self),
         }
@@ -84,7 +85,7 @@ fn copy(options: MigrateOptions, form: &str) -> Result<String, Failure> {
         is_ready.fetch_or(progress == MigrateProgress::Ready, Ordering::Relaxed);
         printer.print(&progress);
     });
-    let report = copied.map_err(Failure::Work)?;
+    let report = copied.map_err(Failure::work)?;
     if let Some(missed) = report.missed.filter(|missed| *missed != 0) {
         return Err(Failure::Work(format!(
             "{} is complete up to revision {}, but clients have written {missed} more revisions to the source since. \
@@ -191,18 +192,16 @@ fn progress_text(progress: &MigrateProgress) -> String {
     }
 }
 
-fn options(line: &Migrate, from: &str) -> Result<MigrateOptions, String> {
+fn options(line: &Migrate, from: &str) -> anyhow::Result<MigrateOptions> {
     if line.target_version.is_some() {
-        return Err(
+        bail!(
             "--target-version applies to etcd's files and --from to a running cluster: use only one of the two flags"
-                .into(),
         );
     }
     let config = line.member.config()?;
     if config.initial_cluster.len() > 1 {
-        return Err(
+        bail!(
             "--from creates a single member: start it, then add the others with `etcdctl member add`"
-                .into(),
         );
     }
     Ok(MigrateOptions {
@@ -276,7 +275,7 @@ mod tests {
         Migrate::from_arg_matches(&command.get_matches_from(words)).unwrap()
     }
 
-    fn parse_options(spelling: &str) -> Result<MigrateOptions, String> {
+    fn parse_options(spelling: &str) -> anyhow::Result<MigrateOptions> {
         let line = parse(&spelling.split(' ').collect::<Vec<_>>());
         options(&line, line.from.as_deref().unwrap())
     }
@@ -291,7 +290,7 @@ mod tests {
                 "a single member",
             ),
         ] {
-            let refused = parse_options(spelling).err().unwrap();
+            let refused = parse_options(spelling).err().unwrap().to_string();
             assert!(refused.contains(why), "{refused}");
         }
     }

@@ -131,8 +131,8 @@ impl Status {
         fs::metadata(&self.file)
             .map_err(|error| Failure::Work(format!("{}: {error}", self.file.display())))?;
         print::check(form)?;
-        let file = File::open(&self.file).map_err(Failure::Work)?;
-        let found = snapshot::status(&file).map_err(Failure::Work)?;
+        let file = File::open(&self.file).map_err(Failure::work)?;
+        let found = snapshot::status(&file).map_err(Failure::work)?;
         let number = |name, column, key, value: u64| Field::number(name, column, key, value);
         print::text(
             form,
@@ -163,8 +163,8 @@ impl HashKv {
     /// Prints the hash.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         print::check(form)?;
-        let file = File::open(&self.file).map_err(Failure::Work)?;
-        let found = snapshot::hash_kv(&file, self.rev).map_err(Failure::Work)?;
+        let file = File::open(&self.file).map_err(Failure::work)?;
+        let found = snapshot::hash_kv(&file, self.rev).map_err(Failure::work)?;
         // etcdutl's error has the same `mvcc:` prefix.
         let found = found.map_err(|rejection| Failure::Work(format!("mvcc: {rejection}")))?;
         print::text(
@@ -201,8 +201,8 @@ impl Restore {
 
     fn run(&self) -> Result<String, Failure> {
         let bump = self.bump.bump()?;
-        let config = self.member.config().map_err(Failure::Work)?;
-        bootstrap::check(&config).map_err(Failure::Work)?;
+        let config = self.member.config().map_err(Failure::work)?;
+        bootstrap::check(&config).map_err(Failure::work)?;
         log::start()?;
         let restored = match self.location() {
             Some(url) => self.moment.open(url, &self.identity).and_then(|source| {
@@ -220,7 +220,7 @@ impl Restore {
             }
             None => restore_file(&self.file, &config, bump, self.skip_hash_check),
         };
-        restored.map_err(Failure::Work)?;
+        restored.map_err(Failure::work)?;
         Ok(String::new())
     }
 }
@@ -232,7 +232,7 @@ fn restore_backup(
     url: &str,
     config: &Config,
     bump: Bump,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let known = recovery.highest_revision();
     restore(config, bump, known, |store| recovery.restore(store))?;
     eprintln!("{}", recovery.summary());
@@ -242,7 +242,7 @@ fn restore_backup(
     Ok(())
 }
 
-fn restore_file(path: &Path, config: &Config, bump: Bump, skip_check: bool) -> Result<(), String> {
+fn restore_file(path: &Path, config: &Config, bump: Bump, skip_check: bool) -> anyhow::Result<()> {
     let (from, into) = (path.display(), config.data_dir.display());
     let file = File::open(path)?;
     tracing::info!(path = %from, "data-dir" = %into, "restoring snapshot");
@@ -256,7 +256,7 @@ fn restore_file(path: &Path, config: &Config, bump: Bump, skip_check: bool) -> R
     Ok(())
 }
 
-fn import(file: &File, store: &mut Importer) -> Result<Compactions, String> {
+fn import(file: &File, store: &mut Importer) -> anyhow::Result<Compactions> {
     let mut progress = progress("restoring", file.bytes());
     snapshot::import(file, store, &mut |bytes| progress.add(bytes as u64))?;
     if let Some(origin) = snapshot::origin(file)? {
@@ -275,8 +275,8 @@ fn restore(
     config: &Config,
     bump: Bump,
     known: i64,
-    fill: impl FnOnce(&mut Importer) -> Result<Compactions, String>,
-) -> Result<(), String> {
+    fill: impl FnOnce(&mut Importer) -> anyhow::Result<Compactions>,
+) -> anyhow::Result<()> {
     let mut advice = None;
     bootstrap::restore(config, |store, _| {
         let Compactions {
@@ -286,7 +286,7 @@ fn restore(
         let amount = bump.amount(store.revision(), known.max(scheduled));
         advice = bump.advice(store.revision(), known, amount);
         if amount > 0 {
-            scheduled = store.bump(amount).map_err(|error| error.to_string())?;
+            scheduled = store.bump(amount)?;
         }
         Ok((finished, scheduled))
     })?;

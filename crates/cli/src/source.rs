@@ -1,5 +1,6 @@
 //! Flags for connecting to a running cluster, with etcdctl's names and environment variables.
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use std::{env, ffi::OsStr, fmt::Display, path::PathBuf};
 use sternpost_migrate::{Login, SourceOptions};
@@ -33,7 +34,7 @@ pub struct SourceFlags {
 impl SourceFlags {
     /// Builds the connection options for the comma-separated `endpoints`. `flag` is the name of the
     /// flag that supplied them, for use in error messages.
-    pub fn options(&self, flag: &str, endpoints: &str) -> Result<SourceOptions, String> {
+    pub fn options(&self, flag: &str, endpoints: &str) -> anyhow::Result<SourceOptions> {
         let (tls, is_tls) = self.tls()?;
         Ok(SourceOptions {
             urls: urls(flag, endpoints, is_tls)?,
@@ -43,7 +44,7 @@ impl SourceFlags {
     }
 
     /// The TLS options, and whether any of them is set.
-    pub fn tls(&self) -> Result<(ClientFiles, bool), String> {
+    pub fn tls(&self) -> anyhow::Result<(ClientFiles, bool)> {
         let tls = ClientFiles {
             authorities: given(&self.cacert, "ETCDCTL_CACERT"),
             client_cert: match (
@@ -52,7 +53,7 @@ impl SourceFlags {
             ) {
                 (Some(cert), Some(key)) => Some([cert, key]),
                 (None, None) => None,
-                _ => return Err("--cert and --key must be used together".to_owned()),
+                _ => bail!("--cert and --key must be used together"),
             },
             skip_verify: parsed(
                 self.insecure_skip_tls_verify,
@@ -66,7 +67,7 @@ impl SourceFlags {
     }
 
     /// The user and the password, if a user is set.
-    pub fn login(&self) -> Result<Option<Login>, String> {
+    pub fn login(&self) -> anyhow::Result<Option<Login>> {
         login(
             given(&self.user, "ETCDCTL_USER"),
             given(&self.password, "ETCDCTL_PASSWORD"),
@@ -79,11 +80,11 @@ pub fn parsed<T, E: Display>(
     flag: Option<T>,
     variable: &str,
     parse: fn(&str) -> Result<T, E>,
-) -> Result<Option<T>, String> {
+) -> anyhow::Result<Option<T>> {
     match (flag, given::<String>(&None, variable)) {
         (None, Some(text)) => parse(&text)
             .map(Some)
-            .map_err(|why| format!("{variable}: {why}")),
+            .map_err(|why| anyhow!("{variable}: {why}")),
         (flag, _) => Ok(flag),
     }
 }
@@ -109,7 +110,7 @@ pub fn given<T: Clone + From<String> + AsRef<OsStr>>(
 }
 
 /// Parses endpoints with or without a scheme, as etcdctl does.
-pub fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, String> {
+pub fn urls(flag: &str, endpoints: &str, is_tls: bool) -> anyhow::Result<Vec<String>> {
     let scheme = if is_tls { "https" } else { "http" };
     let urls = endpoints.split(',').map(str::trim).map(|endpoint| {
         let endpoint = without_user(endpoint);
@@ -123,7 +124,7 @@ pub fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, St
         let port = rest.and_then(|rest| rest.trim_end_matches('/').rsplit_once(':'));
         match port {
             Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(url),
-            _ => Err(format!(
+            _ => Err(anyhow!(
                 "{flag}: {:?} is not an endpoint such as 10.0.0.1:2379",
                 redact_address(&endpoint)
             )),
@@ -143,7 +144,7 @@ pub fn without_user(endpoint: &str) -> String {
     }
 }
 
-fn login(user: Option<String>, password: Option<String>) -> Result<Option<Login>, String> {
+fn login(user: Option<String>, password: Option<String>) -> anyhow::Result<Option<Login>> {
     let Some(user) = user else {
         return Ok(None);
     };
@@ -154,7 +155,7 @@ fn login(user: Option<String>, password: Option<String>) -> Result<Option<Login>
         }));
     }
     let Some((name, password)) = user.split_once(':') else {
-        return Err("--user needs --password, or ETCDCTL_PASSWORD".to_owned());
+        bail!("--user needs --password, or ETCDCTL_PASSWORD");
     };
     Ok(Some(Login {
         name: name.to_owned(),
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
     use clap::FromArgMatches as _;
 
-    fn options(endpoints: &str, flags: &str) -> Result<SourceOptions, String> {
+    fn options(endpoints: &str, flags: &str) -> anyhow::Result<SourceOptions> {
         let command = SourceFlags::augment_args(clap::Command::new("x").no_binary_name(true));
         let matches = command.get_matches_from(flags.split_whitespace());
         let flags = SourceFlags::from_arg_matches(&matches).unwrap();
@@ -184,7 +185,7 @@ mod tests {
             assert_eq!(options(endpoints, flags).unwrap().urls, urls);
         }
         for wrong in ["a", "a:b", "ftp://a:1", "a:1,"] {
-            let refused = options(wrong, "").err().unwrap();
+            let refused = options(wrong, "").err().unwrap().to_string();
             assert!(refused.contains("not an endpoint"), "{refused}");
         }
     }
@@ -195,7 +196,7 @@ mod tests {
             ("--cert x", "--cert and --key"),
             ("--user root", "--password"),
         ] {
-            let refused = options("a:1", flags).err().unwrap();
+            let refused = options("a:1", flags).err().unwrap().to_string();
             assert!(refused.contains(why), "{refused}");
         }
         let options = options("a:1", "--user root:se:cret").unwrap();

@@ -6,6 +6,7 @@ use crate::{
     print::{self, length, row},
     remote::{ClusterFlags, RemoteCluster},
 };
+use anyhow::anyhow;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use std::{
@@ -64,10 +65,10 @@ impl Top {
         print::check(form)?;
         let watched = async { self.watch(&self.cluster.open()?, form).await };
         let output = runtime().and_then(|it| it.block_on(watched));
-        output.map_err(Failure::Work)
+        output.map_err(Failure::work)
     }
 
-    async fn watch(&self, cluster: &RemoteCluster, form: &str) -> Result<String, String> {
+    async fn watch(&self, cluster: &RemoteCluster, form: &str) -> anyhow::Result<String> {
         let request = TrafficRequest {
             window_millis: self.interval.as_millis() as u64,
         };
@@ -82,7 +83,7 @@ impl Top {
                 return Ok(table);
             }
             let written = write!(io::stdout(), "{CLEAR_SCREEN}{table}");
-            written.map_err(|error| format!("can't write the output: {error}"))?;
+            written.map_err(|error| anyhow!("can't write the output: {error}"))?;
         }
     }
 

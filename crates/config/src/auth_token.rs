@@ -1,6 +1,6 @@
 //! `--auth-token`: the type of authentication tokens, and how JWTs are signed.
 
-use super::values::{Format, duration};
+use super::values::{Format, ValueError, duration};
 use std::{path::PathBuf, time::Duration};
 
 /// The time to live of a JWT if the flag has no `ttl`.
@@ -33,9 +33,11 @@ impl Format for AuthToken {
     const PLACEHOLDER: &'static str = "simple|jwt,pub-key=...,priv-key=...,sign-method=...,ttl=...";
     const CHECKED_LATE: bool = true;
 
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, ValueError> {
         // Errors don't quote the value, because it may be a secret that was passed by mistake.
-        let wrong = |what: &'static str| format!("auth: invalid auth options: --auth-token {what}");
+        let wrong = |what: &'static str| {
+            ValueError::Invalid(format!("auth: invalid auth options: --auth-token {what}"))
+        };
         let mut parts = text.split(',');
         let kind = parts.next().unwrap_or_default();
         let mut options = JwtOptions {
@@ -100,7 +102,7 @@ mod tests {
             "jwt,canary=b,canary=b",
             "simple,canary",
         ] {
-            let error = AuthToken::parse(wrong).expect_err(wrong);
+            let error = AuthToken::parse(wrong).expect_err(wrong).to_string();
             assert!(error.starts_with("auth: invalid auth options"), "{error}");
             assert!(!error.contains("canary"), "{error}");
         }

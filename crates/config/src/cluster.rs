@@ -1,6 +1,10 @@
 //! `--initial-cluster`: the initial members of a cluster.
 
-use super::{authority::redact, urls::Url, values::Format};
+use super::{
+    authority::redact,
+    urls::Url,
+    values::{Format, ValueError},
+};
 
 /// An entry `name=url` of the list. A member with several URLs has several entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +23,7 @@ impl Format for Cluster {
     const PLACEHOLDER: &'static str = "name=url,…";
     const CHECKED_LATE: bool = true;
 
-    fn parse(text: &str) -> Result<Vec<InitialPeer>, String> {
+    fn parse(text: &str) -> Result<Vec<InitialPeer>, ValueError> {
         let mut peers = Vec::new();
         for part in text
             .split(',')
@@ -28,7 +32,7 @@ impl Format for Cluster {
         {
             let (name, url) = part.split_once('=').unwrap_or((part, ""));
             if url.is_empty() {
-                return Err(format!("empty URL given for {:?}", redact(name)));
+                return Err(format!("empty URL given for {:?}", redact(name)).into());
             }
             peers.push(InitialPeer {
                 name: name.to_owned(),
@@ -77,11 +81,11 @@ mod tests {
     fn an_empty_url_is_refused() {
         assert_eq!(
             Cluster::parse("a="),
-            Err("empty URL given for \"a\"".to_owned())
+            Err("empty URL given for \"a\"".into())
         );
         assert_eq!(
             Cluster::parse("http://x:1"),
-            Err("empty URL given for \"http://x:1\"".to_owned())
+            Err("empty URL given for \"http://x:1\"".into())
         );
     }
 }

@@ -1,6 +1,6 @@
 //! `--feature-gates`: etcd's feature gates, and which of them have an effect in Sternpost.
 
-use super::values::Format;
+use super::values::{Format, ValueError};
 
 /// The maturity of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,8 +94,8 @@ impl Format for Features {
     type Value = Self;
     const PLACEHOLDER: &'static str = "Name=true|false,…";
 
-    fn parse(text: &str) -> Result<Self, String> {
-        Self(GATES.map(|gate| gate.default)).with(text)
+    fn parse(text: &str) -> Result<Self, ValueError> {
+        Ok(Self(GATES.map(|gate| gate.default)).with(text)?)
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     fn unknown_gates_stop_the_start() {
         assert_eq!(
             Features::parse("Nope=true"),
-            Err("unrecognized feature gate: Nope".to_owned())
+            Err("unrecognized feature gate: Nope".into())
         );
         assert!(Features::parse("LeaseCheckpoint").is_err());
         assert!(Features::parse("LeaseCheckpoint=maybe").is_err());

@@ -121,9 +121,9 @@ pub struct BadValue {
 }
 
 /// Appends the expected form of the value to Go's message "parse error", which gives no details.
-fn explained(why: String, placeholder: &str) -> String {
+fn explained(why: ValueError, placeholder: &str) -> String {
     let form = match placeholder {
-        _ if why != PARSE_ERROR => return why,
+        _ if why != ValueError::Syntax => return why.to_string(),
         "duration" => "a duration such as 300ms, 90s or 1h30m",
         "ms" => "a whole number of milliseconds",
         "s" => "a whole number of seconds",

@@ -43,7 +43,7 @@ pub use sources::{EarlyExit, Loaded, load};
 pub use urls::{Scheme, Url, join as join_urls};
 pub use values::{
     AutoCompactionMode, ClusterState, Compression, ConsoleMode, IfBackupsExist, LogFormat,
-    LogLevel, MetricsLevel, Retention, duration as parse_duration,
+    LogLevel, MetricsLevel, Retention, ValueError, duration as parse_duration,
 };
 
 use std::{
@@ -148,7 +148,7 @@ impl Config {
     }
 
     /// Parses a member list in the form of `--initial-cluster`.
-    pub fn parse_cluster(text: &str) -> Result<Vec<InitialPeer>, String> {
+    pub fn parse_cluster(text: &str) -> Result<Vec<InitialPeer>, ValueError> {
         <cluster::Cluster as values::Format>::parse(text)
     }
 

@@ -1,6 +1,9 @@
 //! How `--sternpost-memory-limit` is divided (ADR 0027).
 
-use crate::{Config, values::Format};
+use crate::{
+    Config,
+    values::{Format, ValueError},
+};
 
 const MIB: u64 = 1 << 20;
 /// The smallest limit. The shares of a lower one would not hold the largest request.
@@ -72,11 +75,11 @@ impl Format for MemorySize {
     type Value = u64;
     const PLACEHOLDER: &'static str = "size";
 
-    fn parse(text: &str) -> Result<u64, String> {
+    fn parse(text: &str) -> Result<u64, ValueError> {
         match bytes(text) {
             Some(bytes) if bytes == 0 || bytes >= LIMIT_MIN => Ok(bytes),
-            Some(_) => Err("it must be at least 128MiB, or 0 to detect the limit".to_owned()),
-            None => Err("it must be a size such as 512MiB or 2Gi".to_owned()),
+            Some(_) => Err("it must be at least 128MiB, or 0 to detect the limit".into()),
+            None => Err("it must be a size such as 512MiB or 2Gi".into()),
         }
     }
 }
@@ -109,7 +112,12 @@ mod tests {
         }
         assert_eq!(MemorySize::parse("2GB"), Ok(2_000_000_000));
         assert_eq!(MemorySize::parse("0"), Ok(0));
-        assert!(MemorySize::parse("512").unwrap_err().contains("128MiB"));
+        assert!(
+            MemorySize::parse("512")
+                .unwrap_err()
+                .to_string()
+                .contains("128MiB")
+        );
         for text in ["", "Mi", "-1Gi", "1Xi", "inf", "1e30", "1é", "50%"] {
             assert!(MemorySize::parse(text).is_err(), "{text}");
         }

@@ -16,8 +16,8 @@ pub trait Format {
     /// Whether etcd detects an invalid value only after parsing the command line. Such a value
     /// causes one log line and exit code 1, instead of the usage text and exit code 2.
     const CHECKED_LATE: bool = false;
-    /// Parses a value. The error is the reason why it is invalid.
-    fn parse(text: &str) -> Result<Self::Value, String>;
+    /// Parses a value.
+    fn parse(text: &str) -> Result<Self::Value, ValueError>;
 }
 
 /// The format of a value in a config file.
@@ -33,11 +33,27 @@ pub enum FileFormat {
     Nanoseconds,
 }
 
-/// Go's error for an invalid number, boolean or duration.
-pub const PARSE_ERROR: &str = "parse error";
+/// Why the value of a flag is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ValueError {
+    /// The text is not a number, a boolean or a duration. The message is Go's, and has no details.
+    #[error("parse error")]
+    Syntax,
+    /// Any other reason, in etcd's words.
+    #[error("{0}")]
+    Invalid(String),
+}
 
-fn parse_error() -> String {
-    PARSE_ERROR.to_owned()
+impl From<String> for ValueError {
+    fn from(why: String) -> Self {
+        Self::Invalid(why)
+    }
+}
+
+impl From<&str> for ValueError {
+    fn from(why: &str) -> Self {
+        Self::Invalid(why.to_owned())
+    }
 }
 
 /// Any text.
@@ -45,7 +61,7 @@ pub struct Text;
 impl Format for Text {
     type Value = String;
     const PLACEHOLDER: &'static str = "text";
-    fn parse(text: &str) -> Result<String, String> {
+    fn parse(text: &str) -> Result<String, ValueError> {
         Ok(text.to_owned())
     }
 }
@@ -55,7 +71,7 @@ pub struct Path;
 impl Format for Path {
     type Value = PathBuf;
     const PLACEHOLDER: &'static str = "path";
-    fn parse(text: &str) -> Result<PathBuf, String> {
+    fn parse(text: &str) -> Result<PathBuf, ValueError> {
         Ok(PathBuf::from(text))
     }
 }
@@ -66,17 +82,17 @@ impl Format for Bool {
     type Value = bool;
     const PLACEHOLDER: &'static str = "true|false";
     const IN_FILE: FileFormat = FileFormat::Switch;
-    fn parse(text: &str) -> Result<bool, String> {
+    fn parse(text: &str) -> Result<bool, ValueError> {
         match text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            _ => Err(parse_error()),
+            _ => Err(ValueError::Syntax),
         }
     }
 }
 
 /// A whole number, also in Go's `0x`, `0o`, `0b` and `1_000` spellings.
-fn parse_integer(text: &str) -> Result<i128, String> {
+fn parse_integer(text: &str) -> Result<i128, ValueError> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => (-1, digits),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
@@ -91,11 +107,11 @@ fn parse_integer(text: &str) -> Result<i128, String> {
     };
     let body = body.replace('_', "");
     if body.starts_with(['+', '-']) {
-        return Err(parse_error());
+        return Err(ValueError::Syntax);
     }
     i128::from_str_radix(&body, radix)
         .map(|number| sign * number)
-        .map_err(|_| parse_error())
+        .map_err(|_| ValueError::Syntax)
 }
 
 macro_rules! number {
@@ -106,12 +122,12 @@ macro_rules! number {
             type Value = $type;
             const PLACEHOLDER: &'static str = "number";
             const IN_FILE: FileFormat = FileFormat::Number;
-            fn parse(text: &str) -> Result<$type, String> {
+            fn parse(text: &str) -> Result<$type, ValueError> {
                 let number = parse_integer(text)?;
                 if number < 0 && <$type>::MIN == 0 {
-                    return Err(parse_error());
+                    return Err(ValueError::Syntax);
                 }
-                <$type>::try_from(number).map_err(|_| "value out of range".to_owned())
+                <$type>::try_from(number).map_err(|_| "value out of range".into())
             }
         }
     };
@@ -139,7 +155,7 @@ impl Format for Millis {
     type Value = Duration;
     const PLACEHOLDER: &'static str = "ms";
     const IN_FILE: FileFormat = FileFormat::Number;
-    fn parse(text: &str) -> Result<Duration, String> {
+    fn parse(text: &str) -> Result<Duration, ValueError> {
         Uint::parse(text).map(Duration::from_millis)
     }
 }
@@ -150,7 +166,7 @@ impl Format for Seconds {
     type Value = Duration;
     const PLACEHOLDER: &'static str = "s";
     const IN_FILE: FileFormat = FileFormat::Number;
-    fn parse(text: &str) -> Result<Duration, String> {
+    fn parse(text: &str) -> Result<Duration, ValueError> {
         Uint::parse(text).map(Duration::from_secs)
     }
 }
@@ -161,7 +177,7 @@ impl Format for GoDuration {
     type Value = Duration;
     const PLACEHOLDER: &'static str = "duration";
     const IN_FILE: FileFormat = FileFormat::Nanoseconds;
-    fn parse(text: &str) -> Result<Duration, String> {
+    fn parse(text: &str) -> Result<Duration, ValueError> {
         duration(text)
     }
 }
@@ -173,7 +189,7 @@ impl Format for Threshold {
     type Value = Duration;
     const PLACEHOLDER: &'static str = GoDuration::PLACEHOLDER;
     const IN_FILE: FileFormat = GoDuration::IN_FILE;
-    fn parse(text: &str) -> Result<Duration, String> {
+    fn parse(text: &str) -> Result<Duration, ValueError> {
         let threshold = duration(text)?;
         let below_zero = text.starts_with('-');
         Ok(if below_zero && threshold.is_zero() {
@@ -186,28 +202,27 @@ impl Format for Threshold {
 
 /// Parses Go's duration syntax. A negative duration becomes zero, because in etcd it always means
 /// "off" or "at once".
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, ValueError> {
     if let Some(positive) = text.strip_prefix('-') {
         let is_signed_twice = positive.starts_with(['+', '-']);
         return match duration(positive) {
             Ok(_) if !is_signed_twice => Ok(Duration::ZERO),
-            _ => Err(parse_error()),
+            _ => Err(ValueError::Syntax),
         };
     }
-    let wrong = parse_error;
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
         return Ok(Duration::ZERO);
     }
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(ValueError::Syntax);
     }
     let mut nanos = 0.0_f64;
     while !rest.is_empty() {
         let digits = rest
             .find(|c: char| !c.is_ascii_digit() && c != '.')
             .unwrap_or(rest.len());
-        let amount: f64 = rest[..digits].parse().map_err(|_| wrong())?;
+        let amount: f64 = rest[..digits].parse().map_err(|_| ValueError::Syntax)?;
         rest = &rest[digits..];
         let unit = rest
             .find(|c: char| c.is_ascii_digit() || c == '.')
@@ -220,13 +235,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
                 "s" => 1e9,
                 "m" => 60e9,
                 "h" => 3600e9,
-                _ => return Err(wrong()),
+                _ => return Err(ValueError::Syntax),
             };
         rest = &rest[unit..];
     }
     // Go stores a duration as a signed 64-bit number of nanoseconds.
     if nanos >= i64::MAX as f64 {
-        return Err("value out of range".to_owned());
+        return Err("value out of range".into());
     }
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
@@ -236,7 +251,7 @@ pub struct List;
 impl Format for List {
     type Value = Vec<String>;
     const PLACEHOLDER: &'static str = "a,b";
-    fn parse(text: &str) -> Result<Vec<String>, String> {
+    fn parse(text: &str) -> Result<Vec<String>, ValueError> {
         Ok(text
             .split(',')
             .map(str::trim)
@@ -251,7 +266,7 @@ pub struct Urls;
 impl Format for Urls {
     type Value = Vec<Url>;
     const PLACEHOLDER: &'static str = "urls";
-    fn parse(text: &str) -> Result<Vec<Url>, String> {
+    fn parse(text: &str) -> Result<Vec<Url>, ValueError> {
         if text.is_empty() {
             return Ok(Vec::new());
         }
@@ -288,7 +303,7 @@ macro_rules! choice {
             type Value = Self;
             const PLACEHOLDER: &'static str = choice!(@join $($text),+);
             const CHECKED_LATE: bool = $late;
-            fn parse(text: &str) -> Result<Self, String> {
+            fn parse(text: &str) -> Result<Self, ValueError> {
                 match text {
                     $($text => Ok(Self::$variant),)+
                     _ => ($other)(text),
@@ -307,7 +322,7 @@ choice!(
         /// Revisions.
         Revision = "revision",
     }
-    late: true, else |text| Err(format!("unknown auto-compaction-mode {text:?}"))
+    late: true, else |text| Err(format!("unknown auto-compaction-mode {text:?}").into())
 );
 choice!(
     /// The compression of the history.
@@ -319,7 +334,7 @@ choice!(
         /// Smaller.
         Zstd = "zstd",
     }
-    late: false, else |_| Err("expected keep, lz4 or zstd".to_owned())
+    late: false, else |_| Err("expected keep, lz4 or zstd".into())
 );
 choice!(
     /// What a cluster without data does if it has backups.
@@ -331,7 +346,7 @@ choice!(
         /// It restores the newest state.
         Restore = "restore",
     }
-    late: false, else |_| Err("expected wait, restore or ignore".to_owned())
+    late: false, else |_| Err("expected wait, restore or ignore".into())
 );
 
 choice!(
@@ -342,7 +357,7 @@ choice!(
         /// It joins a running cluster.
         Existing = "existing",
     }
-    late: false, else |_| Err("invalid value".to_owned())
+    late: false, else |_| Err("invalid value".into())
 );
 choice!(
     /// The minimum severity of logged messages.
@@ -365,7 +380,7 @@ choice!(
         "warning" => Ok(Self::Warn),
         "dpanic" => Ok(Self::Panic),
         lower if lower != text => Self::parse(lower),
-        _ => Err(format!("unrecognized level: {text:?}")),
+        _ => Err(format!("unrecognized level: {text:?}").into()),
     }
 );
 choice!(
@@ -378,7 +393,7 @@ choice!(
         /// The console can also put and delete keys.
         Write = "write",
     }
-    late: false, else |_| Err("it must be off, read or write".to_owned())
+    late: false, else |_| Err("it must be off, read or write".into())
 );
 
 choice!(
@@ -391,7 +406,7 @@ choice!(
     }
     late: true, else |text: &str| match text {
         "" => Ok(Self::Json),
-        _ => Err(format!("unknown log format: {text}, supported values json, console")),
+        _ => Err(format!("unknown log format: {text}, supported values json, console").into()),
     }
 );
 choice!(
@@ -418,14 +433,14 @@ impl Format for Retention {
     type Value = Self;
     const PLACEHOLDER: &'static str = "0|number|duration";
     const CHECKED_LATE: bool = true;
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, ValueError> {
         if text.is_empty() {
             return Ok(Self::Count(0));
         }
         match text.parse() {
             Ok(count) => Ok(Self::Count(count)),
             Err(_) => duration(text).map(Self::Time).map_err(|_| {
-                format!("error parsing CompactionRetention: time: invalid duration {text:?}")
+                format!("error parsing CompactionRetention: time: invalid duration {text:?}").into()
             }),
         }
     }
@@ -486,7 +501,7 @@ mod tests {
         }
         assert_eq!(
             LogLevel::parse("loud"),
-            Err("unrecognized level: \"loud\"".to_owned())
+            Err("unrecognized level: \"loud\"".into())
         );
     }
 

@@ -4,7 +4,8 @@ use sternpost_storage::Fault;
 use tonic::{Code, Status};
 
 /// The reason why a step failed. The text is one sentence.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.text())]
 pub enum MigrateError {
     /// Changes were missed and can't be read any more: the copy has to start again.
     Missed(String),
@@ -47,9 +48,9 @@ impl From<Fault> for MigrateError {
     }
 }
 
-impl From<String> for MigrateError {
-    fn from(text: String) -> Self {
-        Self::Fatal(text)
+impl From<anyhow::Error> for MigrateError {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Fatal(error.to_string())
     }
 }
 

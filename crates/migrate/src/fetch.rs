@@ -1,6 +1,7 @@
 //! Downloads a snapshot of the source.
 
 use crate::{errors::MigrateError, source::SourceCluster};
+use anyhow::anyhow;
 use std::{fs, io::Write as _, path::Path};
 use sternpost_datadir::snapshot::File;
 use tokio::runtime::Runtime;
@@ -19,7 +20,7 @@ pub fn snapshot(
 ) -> Result<File, MigrateError> {
     let path = &scratch.join("snapshot");
     let file = save_verified(source, runtime, path, on_progress)?;
-    fs::remove_file(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    fs::remove_file(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     Ok(file)
 }
 

@@ -42,6 +42,7 @@ pub use session::{MigrateProgress, Report};
 pub use source::Login;
 pub use stop_signal::StopSignal;
 
+use anyhow::anyhow;
 use errors::MigrateError;
 use session::Session;
 use source::SourceCluster;
@@ -59,7 +60,7 @@ pub fn migrate(
     options: MigrateOptions,
     stop: &StopSignal,
     on_progress: &mut dyn FnMut(MigrateProgress),
-) -> Result<Report, String> {
+) -> anyhow::Result<Report> {
     let runtime = runtime()?;
     let source = connect(&options.source, &runtime)?;
     let mut session = Session::new(Arc::new(source), &runtime, &options, stop);
@@ -70,7 +71,7 @@ pub fn migrate(
             Err(MigrateError::Missed(why)) if attempts.next().is_some() => {
                 on_progress(MigrateProgress::Restarting(why));
             }
-            Err(why) => return Err(why.text().to_owned()),
+            Err(why) => return Err(why.into()),
         }
     }
 }
@@ -81,23 +82,23 @@ pub fn save_snapshot(
     options: &SourceOptions,
     path: &Path,
     on_progress: &mut dyn FnMut(u64),
-) -> Result<(File, u64), String> {
+) -> anyhow::Result<(File, u64)> {
     let runtime = runtime()?;
     let source = connect(options, &runtime)?;
     let saved = runtime.block_on(source.cluster_id()).and_then(|cluster| {
         let file = fetch::save_verified(&source, &runtime, path, on_progress)?;
         Ok((file, cluster))
     });
-    saved.map_err(|error| error.text().to_owned())
+    Ok(saved?)
 }
 
-fn runtime() -> Result<Runtime, String> {
+fn runtime() -> anyhow::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).enable_all().build();
-    runtime.map_err(|error| format!("can't start threads: {error}"))
+    runtime.map_err(|error| anyhow!("can't start threads: {error}"))
 }
 
-fn connect(options: &SourceOptions, runtime: &Runtime) -> Result<SourceCluster, String> {
+fn connect(options: &SourceOptions, runtime: &Runtime) -> anyhow::Result<SourceCluster> {
     let tls = TlsDialer::of_client(options.tls.clone())?;
     let _guard = runtime.enter();
     Ok(SourceCluster::new(
@@ -115,15 +116,14 @@ fn attempt(
     let mut failure = None;
     let built = bootstrap::restore(&options.config, |store, scratch| {
         session.fill(store, scratch, on_progress).map_err(|why| {
-            let text = why.text().to_owned();
-            failure = Some(why);
-            text
+            failure = Some(why.clone());
+            why.into()
         })
     });
-    let Err(text) = built else {
+    let Err(error) = built else {
         return Ok(session.report());
     };
-    let failure = failure.unwrap_or(MigrateError::Fatal(text));
+    let failure = failure.unwrap_or_else(|| error.into());
     // The attempt has failed, so unblock writes on the source.
     match session.release() {
         Ok(()) => Err(failure),

@@ -37,7 +37,7 @@ pub fn put_back(
     keys: &[KeyValue],
     dry_run: bool,
     on_change: &mut dyn FnMut(PutBack, &[u8]),
-) -> Result<usize, String> {
+) -> anyhow::Result<usize> {
     let runtime = runtime()?;
     let cluster = connect(options, &runtime)?;
     let changed = runtime.block_on(async {
@@ -50,7 +50,7 @@ pub fn put_back(
         }
         Ok(changed)
     });
-    changed.map_err(|error: MigrateError| error.text().to_owned())
+    changed.map_err(|error: MigrateError| error.into())
 }
 
 /// Puts a key, unless the key already has this value, or another client changes it between our read

@@ -12,6 +12,7 @@ use crate::{
     stop_signal::StopSignal,
     write_block::WriteBlock,
 };
+use anyhow::anyhow;
 use std::{
     path::Path,
     sync::Arc,
@@ -141,7 +142,7 @@ impl<'a> Session<'a> {
         let users = self.runtime.block_on(self.source.users())?;
         let before = self.runtime.block_on(self.source.revision())?;
         let journal = Journal::create(&scratch.join("changes"))
-            .map_err(|error| format!("{}: {error}", scratch.display()))?;
+            .map_err(|error| anyhow!("{}: {error}", scratch.display()))?;
         let journal = Arc::new(journal);
         let following = follow(self.source.clone(), before + 1, journal.clone());
         let _following = AbortOnDropHandle::new(self.runtime.spawn(following));

@@ -122,21 +122,20 @@ impl Etcd {
         if self.failures == WARN_AFTER_FAILURES {
             tracing::warn!(
                 member = format!("{:x}", self.link.id()),
-                error,
+                %error,
                 "can't read /metrics and /health at the client URL of an etcd member, so only HashKV can reveal a difference"
             );
         }
     }
 
-    async fn try_compare(&mut self, local: &Local) -> Result<(), String> {
+    async fn try_compare(&mut self, local: &Local) -> anyhow::Result<()> {
         let (id, node) = (self.link.id(), &local.node);
         let before = Facts::of(&node.reads().view());
         // etcd may read its revision before its index. Only in a second reading is the revision
         // certain to be newer than the index of the first.
         for is_certain in [false, true] {
             let reading = Facts::of_etcd(id, &self.client, &self.link.http);
-            let theirs = timeout(ANSWER_TIMEOUT, reading).await;
-            let theirs = theirs.map_err(|elapsed| elapsed.to_string())??;
+            let theirs = timeout(ANSWER_TIMEOUT, reading).await??;
             let caught_up = timeout(ANSWER_TIMEOUT, node.read_index());
             if theirs.index < before.index || !matches!(caught_up.await, Ok(Ok(()))) {
                 break;

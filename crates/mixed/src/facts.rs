@@ -1,6 +1,7 @@
 //! The facts about a member's state that are cheap to read: revisions, alarms and members.
 
 use crate::link::http::Http;
+use anyhow::anyhow;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_storage::ReadView;
@@ -35,10 +36,10 @@ impl Facts {
 
     /// Reads the facts about the etcd member `id` from its client port and its peer port. None of
     /// these pages needs a login.
-    pub(crate) async fn of_etcd(id: u64, client: &Http, peer: &Http) -> Result<Self, String> {
+    pub(crate) async fn of_etcd(id: u64, client: &Http, peer: &Http) -> anyhow::Result<Self> {
         let page = client.get("/metrics").await?;
         let facts = Self::of_metrics(id, &String::from_utf8_lossy(&page.body));
-        let facts = facts.ok_or_else(|| format!("not its metrics: {}", page.status))?;
+        let facts = facts.ok_or_else(|| anyhow!("not its metrics: {}", page.status))?;
         let health = client.get("/health?serializable=true").await?;
         let health: Value = serde_json::from_slice(&health.body).unwrap_or_default();
         let members = peer.get("/members").await?.members()?.into_iter();

@@ -34,7 +34,7 @@ impl Network {
         file: ModeFile,
         grpc: GrpcTransport,
         dial: Arc<dyn Dial>,
-    ) -> Result<Option<Arc<Self>>, String> {
+    ) -> anyhow::Result<Option<Arc<Self>>> {
         file.check_not_diverged()?;
         let stage = match file.read()? {
             None => return Ok(None),

@@ -67,7 +67,7 @@ impl Mixed {
 
     /// Runs on the node's peer runtime, until mixed mode ends or turns out not to be needed. After
     /// an error, the process must exit.
-    pub async fn run(&self) -> Result<(), String> {
+    pub async fn run(&self) -> anyhow::Result<()> {
         self.metrics.mode.set(1);
         let links = &self.network.links;
         let mut kinds = Vec::new();
@@ -101,7 +101,7 @@ impl Mixed {
         Ok(())
     }
 
-    async fn begin(&self) -> Result<(), String> {
+    async fn begin(&self) -> anyhow::Result<()> {
         self.store(Some(StoredMode::Mixed)).await?;
         let stage = if self.keeps {
             Stage::Kept
@@ -115,10 +115,9 @@ impl Mixed {
         Ok(())
     }
 
-    async fn store(&self, mode: Option<StoredMode>) -> Result<(), String> {
+    async fn store(&self, mode: Option<StoredMode>) -> anyhow::Result<()> {
         let file = self.network.file.clone();
-        let written = tokio::task::spawn_blocking(move || file.write(mode)).await;
-        written.map_err(|error| error.to_string())?
+        tokio::task::spawn_blocking(move || file.write(mode)).await?
     }
 
     /// Gives each member a link with its current URLs, and starts the tasks of new links.

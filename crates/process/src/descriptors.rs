@@ -7,6 +7,7 @@
 //! If RocksDB can't open a file, it assumes a broken disk, and the member exits. So connections never
 //! get the last descriptors, and clients are disconnected if an operator lowers the limit.
 
+use anyhow::anyhow;
 use rlimit::Resource;
 use std::{
     io,
@@ -149,12 +150,12 @@ fn limit() -> u64 {
 }
 
 /// Raises the soft limit to the hard limit, as Go's runtime does for etcd.
-pub fn raise() -> Result<(), String> {
+pub fn raise() -> anyhow::Result<()> {
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!(%error, "can't raise the file descriptor limit; continuing with the current one");
     }
     match limit() {
-        limit if limit <= LIMIT_MIN => Err(format!(
+        limit if limit <= LIMIT_MIN => Err(anyhow!(
             "the file descriptor limit is too low: it is {limit}, and must be more than {LIMIT_MIN} (ulimit -n)"
         )),
         _ => Ok(()),

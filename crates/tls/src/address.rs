@@ -3,6 +3,7 @@
 //! resolves to it.
 
 use super::names::Names;
+use anyhow::{anyhow, bail};
 use socket2::SockAddr;
 use std::{
     ffi::CStr,
@@ -14,23 +15,21 @@ const NAME_MAX: usize = 1025;
 
 /// Checks whether a certificate with these names may be used from the address `caller`. If it may
 /// not, the error gives the reason. A certificate without names may be used from any address.
-pub async fn check(names: &Names, caller: IpAddr) -> Result<(), String> {
+pub async fn check(names: &Names, caller: IpAddr) -> anyhow::Result<()> {
     let caller = caller.to_canonical();
     let (addresses, hosts) = (&names.addresses, &names.hosts);
     if addresses.contains(&caller) || addresses.is_empty() && hosts.is_empty() {
         return Ok(());
     }
     if hosts.is_empty() {
-        return Err(format!(
-            "the certificate is valid for {addresses:?}, not {caller}"
-        ));
+        bail!("the certificate is valid for {addresses:?}, not {caller}");
     }
     let wanted = hosts.clone();
     // The system's resolver blocks while it waits for DNS servers.
     let found = tokio::task::spawn_blocking(move || resolves_to(&wanted, caller)).await;
     match found {
         Ok(true) => Ok(()),
-        _ => Err(format!(
+        _ => Err(anyhow!(
             "tls: \"{caller}\" does not match any of DNSNames {hosts:?}"
         )),
     }

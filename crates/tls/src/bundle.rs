@@ -37,7 +37,7 @@ impl Trusted {
 
 impl Bundle {
     /// Parses one file.
-    pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<Self, String> {
+    pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> anyhow::Result<Self> {
         let found = certificates(&sources[0], &files[0])?;
         let read = |(at, certificate)| {
             Trusted::new(certificate).map_err(|why| sources[0].certificate_error(at + 1, why))

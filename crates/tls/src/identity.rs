@@ -1,6 +1,7 @@
 //! A certificate chain with its private key, which identifies this server to the other end.
 
 use super::source::FlagFile;
+use anyhow::bail;
 use rustls::{
     crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{
@@ -12,7 +13,7 @@ use rustls::{
 use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 
 /// Parses the certificate file and the key file, in this order.
-pub fn identity(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<CertifiedKey, String> {
+pub fn identity(sources: &[FlagFile], files: &[Vec<u8>]) -> anyhow::Result<CertifiedKey> {
     let chain = certificates(&sources[0], &files[0])?;
     let key = private_key(&sources[1], &files[1])?;
     let key = any_supported_type(&key).map_err(|_| {
@@ -29,10 +30,11 @@ pub fn identity(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<CertifiedKey,
         .public_key()
         .is_some_and(|public| public.as_ref() != own.public_key().raw)
     {
-        return Err(format!(
+        bail!(
             "{} and {} do not match: the certificate was issued for another key",
-            sources[0], sources[1]
-        ));
+            sources[0],
+            sources[1]
+        );
     }
     Ok(CertifiedKey::new(chain, key))
 }
@@ -41,7 +43,7 @@ pub fn identity(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<CertifiedKey,
 pub fn certificates(
     source: &FlagFile,
     file: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, String> {
+) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file).collect();
     match found {
         Ok(found) if found.is_empty() => {
@@ -66,7 +68,7 @@ fn describe_pem_error(error: &pem::Error) -> &'static str {
 }
 
 /// Parses a key in PKCS#1, SEC1 or PKCS#8 format.
-fn private_key(source: &FlagFile, file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+fn private_key(source: &FlagFile, file: &[u8]) -> anyhow::Result<PrivateKeyDer<'static>> {
     let encrypted = b"ENCRYPTED";
     if file.windows(encrypted.len()).any(|part| part == encrypted) {
         return Err(source.error(
@@ -95,7 +97,9 @@ mod tests {
     }
 
     fn refusal(certificate: &str, key: &str) -> String {
-        identity(&sources(), &[certificate.into(), key.into()]).unwrap_err()
+        identity(&sources(), &[certificate.into(), key.into()])
+            .unwrap_err()
+            .to_string()
     }
 
     #[test]

@@ -53,5 +53,5 @@ mod tests;
 pub use expiry::ExpiryGauges;
 pub use incoming::TlsAcceptor;
 pub use movable::{MovableSocket, Socket};
-pub use outgoing::{ClientFiles, TlsDialer};
+pub use outgoing::{ClientFiles, HandshakeError, TlsDialer};
 pub use setup::Tls;

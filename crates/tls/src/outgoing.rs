@@ -31,6 +31,28 @@ pub struct ClientFiles {
     pub skip_verify: bool,
 }
 
+/// A failed handshake with a server. [`TlsDialer`] returns it inside an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("TLS with {authority}: {error}")]
+pub struct HandshakeError {
+    authority: String,
+    /// Not a `source`: callers that report only the innermost cause would lose the address.
+    error: io::Error,
+}
+
+impl HandshakeError {
+    /// The failed handshake that `error` reports, if any.
+    pub fn find(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+
+    /// Whether the server has sent a TLS alert, which shows that it speaks TLS.
+    pub fn is_alert(&self) -> bool {
+        let cause = self.error.get_ref().and_then(|cause| cause.downcast_ref());
+        matches!(cause, Some(rustls::Error::AlertReceived(_)))
+    }
+}
+
 /// Opens TLS connections.
 pub struct TlsDialer {
     /// Whether to skip ALPN, so that the server speaks HTTP/1.
@@ -85,14 +107,14 @@ impl TlsDialer {
     }
 
     /// A dialer for the discovery service, from the flags.
-    pub fn to_discovery(config: &Config) -> Result<Self, String> {
+    pub fn to_discovery(config: &Config) -> anyhow::Result<Self> {
         let settings = Settings::of_discovery(config)?;
         let reloader = TlsReloader::open(settings, Suites::new(config)?)?;
         Ok(Self::new(Arc::new(reloader)))
     }
 
     /// A dialer for a client with these options. Invalid files are an error.
-    pub fn of_client(files: ClientFiles) -> Result<Self, String> {
+    pub fn of_client(files: ClientFiles) -> anyhow::Result<Self> {
         let source = |flag: &str, path| FlagFile {
             flag: flag.to_owned(),
             path,
@@ -177,7 +199,8 @@ async fn handshake<S: Socket>(
         Arc::make_mut(&mut config).alpn_protocols.clear();
     }
     let connected = TlsConnector::from(config).connect(host, MovableSocket::to_server(socket));
-    connected
-        .await
-        .map_err(|error| io::Error::new(error.kind(), format!("TLS with {authority}: {error}")))
+    connected.await.map_err(|error| {
+        let authority = authority.to_owned();
+        io::Error::new(error.kind(), HandshakeError { authority, error })
+    })
 }

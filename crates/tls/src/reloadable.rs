@@ -4,6 +4,7 @@
 //! system and through symbolic links, and costs nothing while there are no connections.
 
 use super::source::FlagFile;
+use anyhow::anyhow;
 use aws_lc_rs::digest::{Context, SHA256};
 use std::{
     os::unix::fs::MetadataExt as _,
@@ -17,7 +18,7 @@ use std::{
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Parses the contents of all files. The error is one sentence.
-type Make<T> = fn(&[FlagFile], &[Vec<u8>]) -> Result<T, String>;
+type Make<T> = fn(&[FlagFile], &[Vec<u8>]) -> anyhow::Result<T>;
 
 /// The last valid value that was parsed from a set of files.
 pub struct ReloadableFiles<T> {
@@ -68,7 +69,7 @@ impl Stamp {
 
 impl<T> ReloadableFiles<T> {
     /// Reads the files for the first time. Invalid files are an error.
-    pub fn open(sources: Vec<FlagFile>, make: Make<T>) -> Result<Self, String> {
+    pub fn open(sources: Vec<FlagFile>, make: Make<T>) -> anyhow::Result<Self> {
         let mut seen = LastRead::stamped(&sources);
         let files = read(&sources)?;
         seen.digest = digest(&files);
@@ -97,11 +98,15 @@ impl<T> ReloadableFiles<T> {
             if seen.digest == self.seen.digest {
                 // The files contain what they did at the last read. If parsing failed then, return
                 // that error again.
-                return self.seen.error.clone().map_or(Ok(None), Err);
+                return self
+                    .seen
+                    .error
+                    .clone()
+                    .map_or(Ok(None), |text| Err(anyhow!(text)));
             }
             (self.make)(&self.sources, &files).map(Some)
         });
-        seen.error = made.as_ref().err().cloned();
+        seen.error = made.as_ref().err().map(ToString::to_string);
         if seen.error != self.seen.error {
             match &seen.error {
                 Some(error) => tracing::warn!(
@@ -136,7 +141,7 @@ impl LastRead {
     }
 }
 
-fn read(sources: &[FlagFile]) -> Result<Vec<Vec<u8>>, String> {
+fn read(sources: &[FlagFile]) -> anyhow::Result<Vec<Vec<u8>>> {
     sources.iter().map(FlagFile::read).collect()
 }
 
@@ -155,7 +160,7 @@ mod tests {
     use std::fs;
 
     /// Parses the first byte of each file; empty files are invalid.
-    fn first_bytes(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<Vec<u8>, String> {
+    fn first_bytes(sources: &[FlagFile], files: &[Vec<u8>]) -> anyhow::Result<Vec<u8>> {
         let all = sources.iter().zip(files);
         all.map(|(source, file)| file.first().copied().ok_or(source.error("is empty")))
             .collect()
@@ -173,6 +178,7 @@ mod tests {
         assert!(
             refused
                 .unwrap()
+                .to_string()
                 .ends_with("one can't be read: no such file or directory")
         );
         for path in &paths {

@@ -9,6 +9,7 @@ use super::{
     state::{Files, HandshakeConfig},
     suites::Suites,
 };
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -49,7 +50,7 @@ impl ReloaderState {
 
 impl TlsReloader {
     /// Reads the files for the first time. Invalid files are an error.
-    pub fn open(settings: Settings, suites: Suites) -> Result<Self, String> {
+    pub fn open(settings: Settings, suites: Suites) -> anyhow::Result<Self> {
         let files = Files::open(settings, suites)?;
         let state = files.state();
         let shared = Arc::new(ReloaderState {
@@ -63,7 +64,7 @@ impl TlsReloader {
             thread::Builder::new()
                 .name("certificates".to_owned())
                 .spawn(move || reload(files, &receiver, &shared))
-                .map_err(|error| format!("can't start the TLS thread: {error}"))?;
+                .map_err(|error| anyhow!("can't start the TLS thread: {error}"))?;
             requests = Some(sender);
         }
         Ok(Self { shared, requests })

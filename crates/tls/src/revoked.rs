@@ -21,7 +21,7 @@ pub struct Revoked {
 
 impl Revoked {
     /// Parses one file, in DER format as etcd requires, or in PEM.
-    pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<Self, String> {
+    pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> anyhow::Result<Self> {
         let der = match CertificateRevocationListDer::from_pem_slice(&files[0]) {
             Ok(list) => list.to_vec(),
             Err(_) => files[0].clone(),
@@ -83,7 +83,7 @@ mod tests {
             let certificate = Certificate::read(certificate.der()).unwrap();
             assert_eq!(list.revokes(&certificate), expected, "{serial}");
         }
-        let refused = parse(b"nonsense".to_vec()).unwrap_err();
+        let refused = parse(b"nonsense".to_vec()).unwrap_err().to_string();
         assert!(refused.starts_with("--client-crl-file=list holds no revocation list"));
     }
 }

@@ -1,6 +1,7 @@
 //! Self-signed certificates for `--auto-tls` and `--peer-auto-tls`. They are stored in
 //! `<data-dir>/fixtures`, as in etcd, so that etcd and Sternpost can use each other's certificates.
 
+use anyhow::{anyhow, bail};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P521_SHA512,
@@ -20,11 +21,10 @@ const YEARS_MAX: u64 = 292;
 
 /// The paths of the certificate and the key in `dir`. If either is missing, both are generated for
 /// the hosts of these URLs.
-pub fn certificate(dir: &Path, urls: &[&Url], years: u64) -> Result<[PathBuf; 2], String> {
+pub fn certificate(dir: &Path, urls: &[&Url], years: u64) -> anyhow::Result<[PathBuf; 2]> {
     if years == 0 {
-        return Err(
+        bail!(
             "--self-signed-cert-validity is 0: set the number of years for which generated certificates are valid"
-                .to_owned(),
         );
     }
     let files = ["cert.pem", "key.pem"].map(|name| dir.join(name));
@@ -32,7 +32,7 @@ pub fn certificate(dir: &Path, urls: &[&Url], years: u64) -> Result<[PathBuf; 2]
         return Ok(files);
     }
     let (certificate, key) = make(urls, years.min(YEARS_MAX)).map_err(|error| {
-        format!("can't generate a certificate for --auto-tls or --peer-auto-tls: {error}")
+        anyhow!("can't generate a certificate for --auto-tls or --peer-auto-tls: {error}")
     })?;
     let mut private = DirBuilder::new();
     let written = private
@@ -41,7 +41,7 @@ pub fn certificate(dir: &Path, urls: &[&Url], years: u64) -> Result<[PathBuf; 2]
         .create(dir)
         .and_then(|()| write(&files[1], &key))
         .and_then(|()| write(&files[0], &certificate));
-    written.map_err(|error| format!("{}: {error}", dir.display()))?;
+    written.map_err(|error| anyhow!("{}: {error}", dir.display()))?;
     tracing::warn!(dir = %dir.display(), years, "automatically generate certificates");
     Ok(files)
 }
@@ -113,6 +113,7 @@ mod tests {
         assert!(
             super::certificate(&dir, &urls, 0)
                 .unwrap_err()
+                .to_string()
                 .contains("is 0")
         );
     }

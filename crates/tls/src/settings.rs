@@ -1,6 +1,7 @@
 //! TLS settings from the flags, for clients or for members.
 
 use super::{self_signed, source::FlagFile, verifiers::Allowed};
+use anyhow::{anyhow, bail};
 use std::{
     fmt,
     path::{self, Path, PathBuf},
@@ -105,7 +106,7 @@ struct TlsFlags<'a> {
 
 impl Settings {
     /// Settings for client connections.
-    pub fn of_clients(config: &Config) -> Result<Self, String> {
+    pub fn of_clients(config: &Config) -> anyhow::Result<Self> {
         let urls = config.listen_client_urls.iter();
         let urls = urls.chain(&config.listen_client_http_urls);
         let dir = config.data_dir.join("fixtures/client");
@@ -127,7 +128,7 @@ impl Settings {
     }
 
     /// Settings for connections between members.
-    pub fn of_members(config: &Config) -> Result<Self, String> {
+    pub fn of_members(config: &Config) -> anyhow::Result<Self> {
         let urls = config.listen_peer_urls.iter();
         let dir = config.data_dir.join("fixtures/peer");
         let given = TlsFlags {
@@ -148,7 +149,7 @@ impl Settings {
     }
 
     /// Settings for connections to the discovery service.
-    pub fn of_discovery(config: &Config) -> Result<Self, String> {
+    pub fn of_discovery(config: &Config) -> anyhow::Result<Self> {
         let source = |flag: &str, path: &Path| {
             (!path.as_os_str().is_empty()).then(|| FlagFile {
                 flag: flag.to_owned(),
@@ -163,9 +164,9 @@ impl Settings {
             (Some(certificate), Some(key)) => Some([certificate, key]),
             (None, None) => None,
             (Some(alone), None) | (None, Some(alone)) => {
-                return Err(format!(
+                bail!(
                     "{alone} is incomplete: --discovery-cert and --discovery-key must be set together"
-                ));
+                );
             }
         };
         let authorities = source("--discovery-cacert", &config.discovery_cacert);
@@ -195,7 +196,7 @@ impl Settings {
 }
 
 impl TlsFlags<'_> {
-    fn settings(self, config: &Config) -> Result<Settings, String> {
+    fn settings(self, config: &Config) -> anyhow::Result<Settings> {
         let side = self.side;
         let has_files = self.certificate != Path::new("") || self.key != Path::new("");
         if let Some((dir, urls)) = &self.automatic {
@@ -231,12 +232,12 @@ impl TlsFlags<'_> {
         })
     }
 
-    fn allowed(&self) -> Result<Allowed, String> {
+    fn allowed(&self) -> anyhow::Result<Allowed> {
         match (self.allowed_names, self.allowed_hosts) {
             ([], []) => Ok(Allowed::All),
             (names, []) => Ok(Allowed::Common(names.into())),
             ([], hosts) => Ok(Allowed::Hosts(hosts.into())),
-            (names, hosts) => Err(format!(
+            (names, hosts) => Err(anyhow!(
                 "AllowedCNs and AllowedHostnames are mutually exclusive (cns={}, hostnames={}): \
                  set {} or {}",
                 quoted(names),
@@ -254,16 +255,16 @@ impl TlsFlags<'_> {
         certificate: &Path,
         key_name: &str,
         key: &Path,
-    ) -> Result<Option<[FlagFile; 2]>, String> {
+    ) -> anyhow::Result<Option<[FlagFile; 2]>> {
         let certificate = self.side.source(certificate_name, certificate);
         match (certificate, self.side.source(key_name, key)) {
             (Some(certificate), Some(key)) => Ok(Some([certificate, key])),
             (None, None) => Ok(None),
-            (Some(alone), None) => Err(format!(
+            (Some(alone), None) => Err(anyhow!(
                 "{alone} has no key: set {}",
                 self.side.flag(key_name)
             )),
-            (None, Some(alone)) => Err(format!(
+            (None, Some(alone)) => Err(anyhow!(
                 "{alone} has no certificate: set {}",
                 self.side.flag(certificate_name)
             )),

@@ -8,6 +8,7 @@ use super::{
     settings::{Settings, Side},
     suites::Suites,
 };
+use anyhow::{anyhow, bail};
 use std::{path::Path, sync::Arc};
 use sternpost_config::{Config, Url};
 
@@ -27,14 +28,14 @@ pub struct Tls {
 
 impl Tls {
     /// Reads the flags and all required files. The error is one sentence.
-    pub fn open(config: &Config) -> Result<Self, String> {
+    pub fn open(config: &Config) -> anyhow::Result<Self> {
         let suites = Suites::new(config)?;
         let settings = Settings::of_members(config)?;
         let url = encrypted(&config.listen_peer_urls);
         if let (Some(url), None) = (url, &settings.server_cert) {
-            return Err(format!(
+            bail!(
                 "TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer url {url} with HTTPS scheme"
-            ));
+            );
         }
         let checks_address = settings.checks_address;
         if settings.server_cert.is_some() {
@@ -84,7 +85,7 @@ fn encrypted(urls: &[Url]) -> Option<&Url> {
 
 /// Opens the TLS files for clients, if a client or metrics URL uses TLS. If no such URL does, the
 /// files aren't read, so invalid files cause no error.
-fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloader>>, String> {
+fn open_clients(config: &Config, suites: Suites) -> anyhow::Result<Option<Arc<TlsReloader>>> {
     warn_ignored(config);
     let urls = [&config.listen_client_urls, &config.listen_client_http_urls];
     let for_clients = urls.into_iter().find_map(|urls| encrypted(urls));
@@ -94,13 +95,12 @@ fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloade
     }
     let settings = Settings::of_clients(config)?;
     match (&settings.server_cert, for_clients, for_metrics) {
-        (None, Some(url), _) => Err(format!(
+        (None, Some(url), _) => Err(anyhow!(
             "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
         )),
-        (None, None, Some(_)) => Err(
+        (None, None, Some(_)) => Err(anyhow!(
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
-                .to_owned(),
-        ),
+        )),
         (_, None, None) => Ok(None),
         _ => {
             log_started("starting with client TLS", &settings, config);

@@ -3,6 +3,7 @@
 //! Some of these files contain private keys, and the messages are logged. So a message consists
 //! only of the flag, the path and a fixed text, and never includes a parser's output.
 
+use anyhow::anyhow;
 use std::{
     fmt,
     fs::File,
@@ -30,25 +31,25 @@ impl fmt::Display for FlagFile {
 
 impl FlagFile {
     /// Reads the whole file.
-    pub fn read(&self) -> Result<Vec<u8>, String> {
+    pub fn read(&self) -> anyhow::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let read = File::open(&self.path)
             .and_then(|file| file.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes));
         match read {
             Ok(length) if length as u64 <= FILE_MAX_BYTES => Ok(bytes),
             Ok(_) => Err(self.error("is larger than 64 MiB")),
-            Err(error) => Err(format!("{self} can't be read: {}", io_error_text(&error))),
+            Err(error) => Err(anyhow!("{self} can't be read: {}", io_error_text(&error))),
         }
     }
 
     /// An error message about this file.
-    pub fn error(&self, what: &'static str) -> String {
-        format!("{self} {what}")
+    pub fn error(&self, what: &'static str) -> anyhow::Error {
+        anyhow!("{self} {what}")
     }
 
     /// An error message about one certificate in this file, counted from 1.
-    pub fn certificate_error(&self, number: usize, why: &'static str) -> String {
-        format!("{self} is damaged: certificate {number} can't be read: {why}")
+    pub fn certificate_error(&self, number: usize, why: &'static str) -> anyhow::Error {
+        anyhow!("{self} is damaged: certificate {number} can't be read: {why}")
     }
 }
 

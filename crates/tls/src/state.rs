@@ -44,7 +44,7 @@ pub struct Files {
 
 impl Files {
     /// Reads the files for the first time.
-    pub fn open(settings: Settings, suites: Suites) -> Result<Self, String> {
+    pub fn open(settings: Settings, suites: Suites) -> anyhow::Result<Self> {
         let pair = |pair: &Option<[FlagFile; 2]>| {
             let pair = pair.clone();
             pair.map(|pair| ReloadableFiles::open(pair.into(), identity))

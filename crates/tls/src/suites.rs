@@ -1,6 +1,7 @@
 //! TLS versions and cipher suites, which the flags specify by their Go names.
 
 use super::groups;
+use anyhow::anyhow;
 use rustls::{
     CipherSuite, ClientConfig, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
@@ -54,7 +55,7 @@ pub struct Suites {
 
 impl Suites {
     /// Reads the flags.
-    pub fn new(config: &Config) -> Result<Self, String> {
+    pub fn new(config: &Config) -> anyhow::Result<Self> {
         let min = config.tls_min_version.as_str();
         let max = config.tls_max_version.as_str();
         let mut versions = Vec::new();
@@ -84,7 +85,7 @@ impl Suites {
             .with_protocol_versions(&suites.versions);
         match usable {
             Ok(_) => Ok(suites),
-            Err(_) => Err(format!(
+            Err(_) => Err(anyhow!(
                 "--cipher-suites={} has no supported suite for TLS 1.2: add one of \
                  TLS_ECDHE_{{RSA,ECDSA}}_WITH_AES_{{128_GCM_SHA256,256_GCM_SHA384}}",
                 config.cipher_suites.join(",")
@@ -93,12 +94,12 @@ impl Suites {
     }
 }
 
-fn named(names: &[String]) -> Result<Vec<u16>, String> {
+fn named(names: &[String]) -> anyhow::Result<Vec<u16>> {
     let number = |name: &String| {
         let known = NAMED.iter().find(|(known, _)| known == name);
         known
             .map(|(_, number)| *number)
-            .ok_or_else(|| format!("unexpected TLS cipher suite {name:?}"))
+            .ok_or_else(|| anyhow!("unexpected TLS cipher suite {name:?}"))
     };
     names.iter().map(number).collect()
 }
@@ -126,7 +127,7 @@ fn warn_unsupported(names: &[String], numbers: &[u16]) {
 mod tests {
     use super::*;
 
-    fn suites(names: &str, versions: [&str; 2]) -> Result<(usize, usize), String> {
+    fn suites(names: &str, versions: [&str; 2]) -> anyhow::Result<(usize, usize)> {
         let names = names.split(',').filter(|name| !name.is_empty());
         let suites = Suites::new(&Config {
             cipher_suites: names.map(str::to_owned).collect(),
@@ -142,14 +143,22 @@ mod tests {
     #[test]
     fn go_names_select_tls_1_2_suites() {
         let both = ["TLS1.2", ""];
-        assert_eq!(suites("", both), Ok((6, 2)));
+        assert_eq!(suites("", both).unwrap(), (6, 2));
         let two = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305";
-        assert_eq!(suites(two, both), Ok((2, 2)));
+        assert_eq!(suites(two, both).unwrap(), (2, 2));
         // Only the suites of TLS 1.3 remain.
-        assert_eq!(suites("TLS_RSA_WITH_AES_128_CBC_SHA", both), Ok((0, 2)));
+        assert_eq!(
+            suites("TLS_RSA_WITH_AES_128_CBC_SHA", both).unwrap(),
+            (0, 2)
+        );
         let refused = suites("TLS_RSA_WITH_AES_128_CBC_SHA", ["TLS1.2", "TLS1.2"]);
-        assert!(refused.unwrap_err().contains("no supported suite"));
-        let refused = suites("nope", both).unwrap_err();
+        assert!(
+            refused
+                .unwrap_err()
+                .to_string()
+                .contains("no supported suite")
+        );
+        let refused = suites("nope", both).unwrap_err().to_string();
         assert_eq!(refused, "unexpected TLS cipher suite \"nope\"");
     }
 
@@ -160,7 +169,7 @@ mod tests {
             (["TLS1.3", ""], 1),
             (["TLS1.2", "TLS1.2"], 1),
         ] {
-            assert_eq!(suites("", versions), Ok((6, count)), "{versions:?}");
+            assert_eq!(suites("", versions).unwrap(), (6, count), "{versions:?}");
         }
     }
 }

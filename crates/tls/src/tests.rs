@@ -1,6 +1,7 @@
 //! Tests of TLS connections between two members with different flags and files.
 
 use super::{setup::Tls, testing::Authority};
+use anyhow::Context as _;
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 use std::{
     fs,
@@ -30,7 +31,7 @@ fn member([certificate, key]: &[PathBuf; 2], authority: &Path) -> Config {
 }
 
 /// Connects two members. Returns the common name of the caller, or the reason for the failure.
-async fn call(caller: &Tls, called: &Tls) -> Result<String, String> {
+async fn call(caller: &Tls, called: &Tls) -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let incoming = called.members.clone().unwrap();
@@ -38,7 +39,7 @@ async fn call(caller: &Tls, called: &Tls) -> Result<String, String> {
         let (socket, from) = listener.accept().await.unwrap();
         let socket = socket.into_std().unwrap();
         let accepted = incoming.accept(move || TcpStream::from_std(socket), Some(from));
-        let mut accepted = accepted.await.ok_or("refused")?;
+        let mut accepted = accepted.await.context("refused")?;
         accepted.stream.write_all(b"!").await.unwrap();
         accepted.stream.flush().await.unwrap();
         let name = accepted.certificate.as_deref().unwrap_or("nobody");
@@ -52,11 +53,11 @@ async fn call(caller: &Tls, called: &Tls) -> Result<String, String> {
     };
     let both = async { tokio::join!(serving, calling) };
     let (served, received) = tokio::time::timeout(TIMEOUT, both).await.unwrap();
-    received.map_err(|error| error.to_string())?;
+    received?;
     served
 }
 
-async fn outcome(caller: &Config, called: &Config) -> Result<String, String> {
+async fn outcome(caller: &Config, called: &Config) -> anyhow::Result<String> {
     call(&Tls::open(caller)?, &Tls::open(called)?).await
 }
 
@@ -95,7 +96,7 @@ impl TestPki {
     async fn caller(&self, change: impl FnOnce(&mut rcgen::CertificateParams)) -> bool {
         let files = self.authority.issue(self.path(), "odd", change);
         let outcome = outcome(&member(&files, &self.bundle), &self.member("good")).await;
-        outcome == Ok("odd".to_owned())
+        outcome.is_ok_and(|name| name == "odd")
     }
 }
 
@@ -103,15 +104,15 @@ impl TestPki {
 async fn members_accept_only_certificates_of_their_ca() {
     let pki = TestPki::new();
     let (one, two) = (pki.member("one"), pki.member("two"));
-    assert_eq!(outcome(&one, &two).await, Ok("one".to_owned()));
+    assert_eq!(outcome(&one, &two).await.unwrap(), "one");
 
     let elsewhere = TestPki::new();
     let mut foreign = elsewhere.member("foreign");
-    let refused = outcome(&one, &foreign).await.unwrap_err();
+    let refused = outcome(&one, &foreign).await.unwrap_err().to_string();
     assert!(refused.contains("invalid peer certificate"), "{refused}");
     // The foreign member trusts the CA of the other members, but they don't trust its CA.
     foreign.peer_trusted_ca_file = pki.bundle.clone();
-    let refused = outcome(&foreign, &one).await.unwrap_err();
+    let refused = outcome(&foreign, &one).await.unwrap_err().to_string();
     assert!(refused.contains("received fatal alert"), "{refused}");
     let silent = Config {
         listen_peer_urls: Vec::new(),
@@ -160,10 +161,10 @@ async fn names_must_fit_the_address_on_both_sides() {
     let files = pki.authority.issue(pki.path(), "odd", elsewhere);
     let odd = member(&files, &pki.bundle);
     let mut good = pki.member("good");
-    let refused = outcome(&good, &odd).await.unwrap_err();
+    let refused = outcome(&good, &odd).await.unwrap_err().to_string();
     assert!(refused.contains("127.0.0.1"), "{refused}");
     good.peer_skip_client_san_verification = true;
-    assert_eq!(outcome(&odd, &good).await, Ok("odd".to_owned()));
+    assert_eq!(outcome(&odd, &good).await.unwrap(), "odd");
     // A certificate without subject alternative names is accepted from a caller, but not from a
     // server.
     assert!(pki.caller(|params| params.subject_alt_names.clear()).await);
@@ -176,7 +177,7 @@ async fn only_allowed_names_are_accepted() {
     let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     let mut strict = two.clone();
     strict.peer_cert_allowed_cn = list(&["one", "three"]);
-    assert_eq!(outcome(&one, &strict).await, Ok("one".to_owned()));
+    assert_eq!(outcome(&one, &strict).await.unwrap(), "one");
     // The list of allowed names applies to outgoing connections, too.
     assert!(outcome(&strict, &two).await.is_err());
     strict.peer_cert_allowed_hostname = list(&["localhost"]);
@@ -184,6 +185,7 @@ async fn only_allowed_names_are_accepted() {
         Tls::open(&strict)
             .err()
             .unwrap()
+            .to_string()
             .contains("mutually exclusive")
     );
     strict.peer_cert_allowed_cn.clear();
@@ -202,7 +204,7 @@ async fn only_unexpired_ca_certificates_may_sign() {
     let good = pki.member("good");
     assert!(outcome(&deep, &good).await.is_err());
     fs::write(&files[0], chain).unwrap();
-    assert_eq!(outcome(&deep, &good).await, Ok("deep".to_owned()));
+    assert_eq!(outcome(&deep, &good).await.unwrap(), "deep");
 
     let expired = Authority::with("old", |params| params.not_after = date_time_ymd(2020, 1, 1));
     let files = expired.issue(pki.path(), "late", |_| {});
@@ -235,7 +237,7 @@ async fn certificates_that_only_go_accepts_are_accepted() {
     for max in ["", "TLS1.2"] {
         good.tls_max_version = max.to_owned();
         let outcome = outcome(&member(&files, &both), &good).await;
-        assert_eq!(outcome, Ok("old".to_owned()), "{max:?}");
+        assert_eq!(outcome.unwrap(), "old", "{max:?}");
     }
     // A certificate in the bundle is trusted, regardless of its issuer.
     let files = [fixture("pkcs1.crt"), fixture("pkcs1.key")];
@@ -245,8 +247,8 @@ async fn certificates_that_only_go_accepts_are_accepted() {
     )
     .unwrap();
     assert_eq!(
-        outcome(&member(&files, &both), &good).await,
-        Ok("pkcs1".to_owned())
+        outcome(&member(&files, &both), &good).await.unwrap(),
+        "pkcs1"
     );
 }
 
@@ -269,7 +271,7 @@ async fn members_make_their_own_certificates() {
         peer_auto_tls: true,
         ..Config::default()
     });
-    assert_eq!(outcome(&one, &two).await, Ok("nobody".to_owned()));
+    assert_eq!(outcome(&one, &two).await.unwrap(), "nobody");
     assert!(dirs[0].path().join("data/fixtures/peer/key.pem").exists());
 }
 
@@ -359,7 +361,7 @@ async fn certificates_of_a_revoked_ca_are_refused() {
             assert_eq!(outcome.is_err(), is_revoked, "{name}: {outcome:?}");
         }
         for (caller, name) in &others {
-            assert_eq!(outcome(caller, &called).await, Ok((*name).to_owned()));
+            assert_eq!(outcome(caller, &called).await.unwrap(), *name);
         }
     }
     // A revocation list from another CA has no effect, even if it contains this CA's serial number.

@@ -149,6 +149,7 @@ fn answer(waiters: Vec<Waiter>, result: &Result<(), Fault>) {
             Ok(()) => Ok(()),
             Err(Fault::DiskFull(text)) => Err(Fault::DiskFull(text.clone())),
             Err(Fault::Backend(text)) => Err(Fault::Backend(text.clone())),
+            Err(Fault::DamagedFiles(text)) => Err(Fault::DamagedFiles(text.clone())),
             Err(fault) => Err(Fault::Backend(fault.to_string())),
         };
         let _ = waiter.send(result);

@@ -29,12 +29,7 @@ fn inspect_log(wal: &Path) -> Result<(Identity, Range<u64>), OpenError> {
         path: wal.display().to_string(),
         source,
     };
-    let none = || {
-        OpenError::Log(format!(
-            "not found in {}; set --wal-dir to the log directory of the member",
-            wal.display()
-        ))
-    };
+    let none = || OpenError::LogNotFound(wal.display().to_string());
     // `Directory::open` would create a missing directory.
     if !Contents::of(wal).map_err(io)?.has_log {
         return Err(none());

@@ -91,7 +91,7 @@ impl GrpcTransport {
             connection.read_exact(&mut first).await
         };
         match read.await.is_ok() && first == *b"HTTP/" {
-            true => PeerError::foreign_server(),
+            true => PeerError::ForeignServer,
             false => error,
         }
     }

@@ -1,6 +1,6 @@
 //! Converts peer errors to and from gRPC statuses.
 
-use super::transport::{Incoming, PeerError};
+use super::transport::{FOREIGN_SERVER, Incoming, PeerError};
 use futures_util::StreamExt as _;
 use std::error::Error as _;
 use tonic::{Code, Status, Streaming, metadata::MetadataValue};
@@ -10,21 +10,6 @@ use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 /// the same code.
 const REMOVED: &str = "sternpost-removed";
 
-/// What to tell the operator if a server on a peer URL doesn't speak our peer protocol.
-const FOREIGN_SERVER: &str = "the peer is not a Sternpost member and probably runs etcd, but this member is not in \
-     mixed mode: switch the peer to Sternpost too, unless this member has lost its data";
-
-impl PeerError {
-    pub(super) fn foreign_server() -> Self {
-        Self::Refused(FOREIGN_SERVER.to_owned())
-    }
-
-    /// Whether the server at the peer URL is not a Sternpost member.
-    pub fn is_foreign_server(&self) -> bool {
-        matches!(self, Self::Refused(text) if text == FOREIGN_SERVER)
-    }
-}
-
 /// Whether another member has refused a call because this member was permanently removed.
 fn is_removal_error(refusal: &Status) -> bool {
     refusal.metadata().contains_key(REMOVED)
@@ -33,7 +18,7 @@ fn is_removal_error(refusal: &Status) -> bool {
 impl From<PeerError> for Status {
     fn from(error: PeerError) -> Self {
         let code = match &error {
-            PeerError::Refused(_) => Code::FailedPrecondition,
+            PeerError::Refused(_) | PeerError::ForeignServer => Code::FailedPrecondition,
             PeerError::Removed => Code::PermissionDenied,
             PeerError::TimedOut => Code::DeadlineExceeded,
             PeerError::Unreachable(_) | PeerError::Broken(_) => Code::Unavailable,
@@ -43,6 +28,7 @@ impl From<PeerError> for Status {
             PeerError::Refused(text) | PeerError::Unreachable(text) | PeerError::Broken(text) => {
                 text
             }
+            PeerError::ForeignServer => FOREIGN_SERVER.to_owned(),
             PeerError::Removed | PeerError::TimedOut => error.to_string(),
         };
         let mut status = Self::new(code, text);
@@ -63,7 +49,7 @@ impl From<Status> for PeerError {
         // etcd responds in HTTP/1.1, whose status line reads as an oversized HTTP/2 frame. Older
         // versions of etcd have a gRPC server on the peer port.
         if text.contains("frame with invalid size") || text.contains("unknown service sternpost.") {
-            return Self::foreign_server();
+            return Self::ForeignServer;
         }
         match status.code() {
             Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied => {

@@ -183,7 +183,9 @@ impl Peer {
                 self.observer.removed();
                 Unreachable::new(&text()).into()
             }
-            PeerError::Unreachable(_) | PeerError::Refused(_) => Unreachable::new(&text()).into(),
+            PeerError::Unreachable(_) | PeerError::Refused(_) | PeerError::ForeignServer => {
+                Unreachable::new(&text()).into()
+            }
             PeerError::Broken(_) | PeerError::TimedOut => NetworkError::new(&text()).into(),
         }
     }

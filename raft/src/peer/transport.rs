@@ -107,6 +107,10 @@ pub trait PeerChannel: Send + Sync + 'static {
     fn members(&self, request: pb::MembersRequest) -> Call<'_, pb::MembersResponse>;
 }
 
+/// What to tell the operator if a server on a peer URL doesn't speak our peer protocol.
+pub(super) const FOREIGN_SERVER: &str = "the peer is not a Sternpost member and probably runs etcd, but this member is not in \
+     mixed mode: switch the peer to Sternpost too, unless this member has lost its data";
+
 /// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PeerError {
@@ -123,6 +127,9 @@ pub enum PeerError {
     /// match.
     #[error("refused: {0}")]
     Refused(String),
+    /// The server at the peer URL doesn't speak our peer protocol.
+    #[error("refused: {FOREIGN_SERVER}")]
+    ForeignServer,
     /// The cluster has permanently removed this member.
     #[error("the member has been permanently removed from the cluster")]
     Removed,

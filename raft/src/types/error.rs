@@ -108,12 +108,25 @@ pub enum TransferError {
     Stopped,
 }
 
+/// Advice for operators about a damaged log.
+const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, \
+    or remove it from the cluster and add it again with an empty data directory";
+
 /// Why a node can't start. Each message names the flag or file and says what to do.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The log can't be read or written.
     #[error("raft log: {0}")]
     Log(String),
+    /// The directory has no log.
+    #[error("raft log: not found in {0}; set --wal-dir to the log directory of the member")]
+    LogNotFound(String),
+    /// A part of the log is damaged or missing.
+    #[error("raft log: {0}. {ADVICE}")]
+    DamagedLog(String),
+    /// A segment belongs to another member or cluster than the segments before it.
+    #[error("{0}. {ADVICE}")]
+    ForeignSegment(String),
     /// The state machine can't be opened.
     #[error(transparent)]
     Storage(#[from] Fault),
@@ -131,4 +144,15 @@ pub enum OpenError {
         /// The operating system error.
         source: std::io::Error,
     },
+}
+
+impl OpenError {
+    /// Whether the message tells the operator how to recover from damaged or missing data.
+    pub fn has_remedy(&self) -> bool {
+        match self {
+            Self::LogNotFound(_) | Self::DamagedLog(_) | Self::ForeignSegment(_) => true,
+            Self::Storage(fault) => fault.has_remedy(),
+            Self::Log(_) | Self::Identity(_) | Self::Consensus(_) | Self::Io { .. } => false,
+        }
+    }
 }

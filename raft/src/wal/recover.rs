@@ -23,10 +23,6 @@ use super::{
 use crate::types::{Identity, LogId, OpenError};
 use std::{io, sync::Arc};
 
-/// Advice for operators about a damaged log.
-const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, \
-    or remove it from the cluster and add it again with an empty data directory";
-
 /// An existing log, as read from its files.
 pub struct RecoveredLog {
     /// The member and the cluster that the log belongs to.
@@ -62,8 +58,8 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
     sequences.sort_unstable();
     for pair in sequences.windows(2) {
         if pair[1] - pair[0] != 1 {
-            return Err(OpenError::Log(format!(
-                "{} is missing, but later segments exist. {ADVICE}",
+            return Err(OpenError::DamagedLog(format!(
+                "{} is missing, but later segments exist",
                 files.path_of(&segment::name(pair[0] + 1))
             )));
         }
@@ -95,8 +91,8 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         .collect();
     let purged = noted.iter().map(|id| id.index + 1).max().unwrap_or(0);
     if let Some(missing) = index.missing(purged) {
-        return Err(OpenError::Log(format!(
-            "entry {missing} and those after it are missing: segments before {} are gone. {ADVICE}",
+        return Err(OpenError::DamagedLog(format!(
+            "entry {missing} and those after it are missing: segments before {} are gone",
             files.path_of(&parts[0].name)
         )));
     }
@@ -226,9 +222,9 @@ impl SegmentReader {
         if found == expected {
             return Ok(());
         }
-        Err(OpenError::Identity(format!(
+        Err(OpenError::ForeignSegment(format!(
             "{} belongs to member {:x} of cluster {:x}, the segments before it to member {:x} of \
-             cluster {:x}. {ADVICE}",
+             cluster {:x}",
             files.path_of(&self.name),
             found.member_id,
             found.cluster_id,
@@ -267,8 +263,8 @@ impl SegmentReader {
                 if let Some(next) = next {
                     return Err(next.misplaced(files));
                 }
-                return Err(OpenError::Log(format!(
-                    "{} is missing, although {} says that it exists. {ADVICE}",
+                return Err(OpenError::DamagedLog(format!(
+                    "{} is missing, although {} says that it exists",
                     files.path_of(&segment::name(self.segment.sequence + 1)),
                     files.path_of(&self.name),
                 )));
@@ -339,7 +335,7 @@ impl SegmentReader {
 
 fn damaged(files: &dyn Files, name: &str, offset: u64, detail: &str) -> OpenError {
     let path = files.path_of(name);
-    OpenError::Log(format!("{path}: offset {offset}: {detail}. {ADVICE}"))
+    OpenError::DamagedLog(format!("{path}: offset {offset}: {detail}"))
 }
 
 fn failed(files: &dyn Files, name: &str, error: &io::Error) -> OpenError {

@@ -198,7 +198,7 @@ fn a_segment_of_another_member() {
             let copy = files.copy();
             copy.put(name, Some(others.read(name)));
             let error = try_open_in(&copy).err().unwrap();
-            assert!(matches!(error, OpenError::Identity(_)), "{error}");
+            assert!(matches!(error, OpenError::ForeignSegment(_)), "{error}");
             refused(&copy, name);
         }
     }

@@ -253,7 +253,7 @@ async fn backups(
     crate::backup::restorable(&services.member)
         .await
         .map_err(|error| {
-            tracing::warn!(error, "the backup location can't be listed");
+            tracing::warn!(%error, "the backup location can't be listed");
             Status::unavailable("the backup location can't be listed: see this member's log")
         })
 }

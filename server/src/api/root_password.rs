@@ -6,6 +6,7 @@ use crate::{
     error::ApiError,
     services::Services,
 };
+use anyhow::anyhow;
 use std::{fs, sync::Arc, time::Duration};
 use sternpost_auth::{Credentials, Passwords, RawCredential};
 use sternpost_config::Config;
@@ -20,13 +21,13 @@ pub struct RootPassword(String);
 
 impl RootPassword {
     /// Reads the file, without its trailing newline; `None` if the flag is not set.
-    pub fn read(config: &Config) -> Result<Option<Self>, String> {
+    pub fn read(config: &Config) -> anyhow::Result<Option<Self>> {
         let path = &config.sternpost_root_password_file;
         if path.as_os_str().is_empty() {
             return Ok(None);
         }
         let failed =
-            |why: &str| format!("--sternpost-root-password-file {}: {why}", path.display());
+            |why: &str| anyhow!("--sternpost-root-password-file {}: {why}", path.display());
         let text = fs::read_to_string(path).map_err(|error| failed(&error.to_string()))?;
         let password = text
             .trim_start_matches('\u{feff}')
@@ -148,7 +149,17 @@ mod tests {
             RootPassword::read(&config).map(|password| password.unwrap().0)
         };
         assert_eq!(read("\u{feff}a b \r\n").unwrap(), "a b ");
-        assert!(read("\n").unwrap_err().contains("1 to 72 bytes"));
-        assert!(!read(&"secret".repeat(20)).unwrap_err().contains("secret"));
+        assert!(
+            read("\n")
+                .unwrap_err()
+                .to_string()
+                .contains("1 to 72 bytes")
+        );
+        assert!(
+            !read(&"secret".repeat(20))
+                .unwrap_err()
+                .to_string()
+                .contains("secret")
+        );
     }
 }

@@ -76,7 +76,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository) {
         if !last.has_state_of(session.archived())
             && let Err(error) = upload_until(session, repository, last).await
         {
-            tracing::error!(error, "shutdown: archiving the last changes failed");
+            tracing::error!(%error, "shutdown: archiving the last changes failed");
         }
     }
 }
@@ -86,9 +86,9 @@ async fn upload_until(
     session: &Session<'_>,
     repository: &Repository,
     end: StatePoint,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     while session.archived().index < end.index && session.is_on_timeline() {
-        let next = increments::next(session, end.index).map_err(|fault| fault.to_string())?;
+        let next = increments::next(session, end.index)?;
         let Some((mut name, increment)) = next else {
             if pass_on(session, session.archived().index) {
                 break;
@@ -102,9 +102,7 @@ async fn upload_until(
             session.advance(now);
             break;
         };
-        let file = repository
-            .encode(increment)
-            .map_err(|error| error.to_string())?;
+        let file = repository.encode(increment)?;
         name.bytes = file.len() as u64;
         session.throttle(file.len()).await;
         repository

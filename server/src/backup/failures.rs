@@ -35,7 +35,7 @@ impl<'a> Failures<'a> {
 
     /// Reports an error of a task, and waits before the next attempt. Errors are ignored once
     /// `ended` is cancelled, because this member then no longer takes backups.
-    pub async fn report(&self, task: &'static str, error: &str) {
+    pub async fn report(&self, task: &'static str, error: &anyhow::Error) {
         if self.ended.is_cancelled() {
             return;
         }
@@ -48,7 +48,7 @@ impl<'a> Failures<'a> {
         };
         self.context.reader.member.metrics.backup.failures.inc();
         self.update_gauge();
-        tracing::error!(error, retry_after = ?pause, "{task} failed");
+        tracing::error!(%error, retry_after = ?pause, "{task} failed");
         self.ended.run_until_cancelled(sleep(pause)).await;
     }
 

@@ -1,6 +1,7 @@
 //! Lists the backup location for a request. Any member can do that, whether or not it takes the
 //! backups.
 
+use anyhow::anyhow;
 use std::time::Duration;
 use sternpost_backup::{Catalog, Location, Repository, Scope};
 use tokio::sync::{Mutex, oneshot};
@@ -13,8 +14,8 @@ static LISTING: Mutex<()> = Mutex::const_new(());
 /// Opens a location, and returns the catalog that `load` reads from it.
 pub async fn list_catalog(
     location: Location,
-    load: impl AsyncFnOnce(&Repository) -> Result<Catalog, String> + Send + 'static,
-) -> Result<Catalog, String> {
+    load: impl AsyncFnOnce(&Repository) -> anyhow::Result<Catalog> + Send + 'static,
+) -> anyhow::Result<Catalog> {
     let turn = LISTING.lock().await;
     let (sender, listed) = oneshot::channel();
     // A location that hangs must block neither the caller's thread nor the exit of the process.
@@ -28,16 +29,15 @@ pub async fn list_catalog(
         // The client may have disconnected.
         let _ = sender.send(catalog);
     });
-    started.map_err(|error| error.to_string())?;
-    listed.await.map_err(|error| error.to_string())?
+    started?;
+    listed.await?
 }
 
-fn block_on(listing: impl Future<Output = Result<Catalog, String>>) -> Result<Catalog, String> {
+fn block_on(listing: impl Future<Output = anyhow::Result<Catalog>>) -> anyhow::Result<Catalog> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    runtime
-        .map_err(|error| error.to_string())?
+    runtime?
         .block_on(async { tokio::time::timeout(LISTING_TIMEOUT, listing).await })
-        .map_err(|_| format!("no answer within {LISTING_TIMEOUT:?}"))?
+        .map_err(|_| anyhow!("no answer within {LISTING_TIMEOUT:?}"))?
 }

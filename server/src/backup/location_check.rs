@@ -3,6 +3,7 @@
 
 use super::{increments, own_hosts, session::Session};
 use crate::cluster;
+use anyhow::anyhow;
 use std::{collections::BTreeMap, time::Duration};
 use sternpost_backup::{Catalog, Name, Repository, Timeline};
 use sternpost_storage::StatePoint;
@@ -40,7 +41,7 @@ impl LocationCheck {
         &mut self,
         session: &Session<'_>,
         repository: &Repository,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         // The listing may miss later uploads.
         let archived = session.archived();
         let mut timeline = own_timeline(session, repository).await?;
@@ -61,7 +62,7 @@ impl LocationCheck {
         session: &Session<'_>,
         repository: &Repository,
         timeline: &mut Timeline,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let Some(full) = timeline.fulls.last().cloned() else {
             return Ok(());
         };
@@ -104,7 +105,7 @@ impl LocationCheck {
 pub async fn own_timeline(
     session: &Session<'_>,
     repository: &Repository,
-) -> Result<Timeline, String> {
+) -> anyhow::Result<Timeline> {
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
     let member = &session.context.reader.member;
@@ -130,9 +131,9 @@ pub async fn own_timeline(
         shared,
     )
     .await;
-    begun.map_err(|error| error.text().to_owned())?;
+    begun.map_err(|error| anyhow!("{}", error.text()))?;
     session.ended.cancel();
-    Err("the cluster has begun a new timeline".to_owned())
+    Err(anyhow!("the cluster has begun a new timeline"))
 }
 
 /// A file of the timeline with a state that this cluster never had.
@@ -140,10 +141,10 @@ async fn foreign_file(
     session: &Session<'_>,
     repository: &Repository,
     timeline: &Timeline,
-) -> Result<Option<Name>, String> {
+) -> anyhow::Result<Option<Name>> {
     let node = &session.context.reader.member.node;
     // All listed states were committed, so a view taken after `read_index` has passed them.
-    node.read_index().await.map_err(|error| error.to_string())?;
+    node.read_index().await?;
     let (now, journal) = (node.reads().view().point(), node.reads().journal());
     let is_foreign = |point: StatePoint| match journal.point(point.index) {
         Some(own) => own != point,

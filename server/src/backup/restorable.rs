@@ -7,7 +7,7 @@ use sternpost_backup::{BackupPlan, Catalog, lineage};
 use sternpost_proto::sternpostpb::{BackupsResponse, RestorableRange};
 
 /// The restorable ranges of the cluster's current timeline.
-pub async fn restorable(member: &Member) -> Result<BackupsResponse, String> {
+pub async fn restorable(member: &Member) -> anyhow::Result<BackupsResponse> {
     let Some(plan) = BackupPlan::new(&member.config)? else {
         return Ok(BackupsResponse::default());
     };

@@ -2,6 +2,7 @@
 
 use super::{location_check::LocationCheck, own_hosts, session::Session};
 use crate::snapshot_stream::next_piece;
+use anyhow::{Context as _, anyhow, bail};
 use aws_lc_rs::digest::Digest;
 use chrono::{DateTime, TimeDelta, Utc};
 use std::sync::Arc;
@@ -97,16 +98,15 @@ async fn take(
     session: &Session<'_>,
     repository: &Repository,
     reason: Reason,
-) -> Result<Backup, String> {
+) -> anyhow::Result<Backup> {
     let reader = &session.context.reader;
     let member = &reader.member;
     let supersedes = superseded(session, repository).await?;
-    let current = member.node.read_index().await;
-    current.map_err(|error| error.to_string())?;
+    member.node.read_index().await?;
     let view = member.node.reads().view();
     let taken_at = Utc::now();
     if !session.is_on_timeline() {
-        return Err(ENDED.to_owned());
+        bail!(ENDED);
     }
     let name = Name::at(
         session.timeline(),
@@ -121,7 +121,7 @@ async fn take(
     };
     let completed = session.ended.run_until_cancelled(async {
         let hash = reader.hash_view(view, 0).await;
-        let hash = hash.map_err(|error| error.text().to_owned())?;
+        let hash = hash.map_err(|error| anyhow!("{}", error.text()))?;
         let hash = HashKv {
             hash: hash.hash,
             hash_revision: hash.hash_revision,
@@ -141,7 +141,7 @@ async fn take(
         )
         .await
     });
-    if let Err(error) = completed.await.unwrap_or_else(|| Err(ENDED.to_owned())) {
+    if let Err(error) = completed.await.unwrap_or_else(|| Err(anyhow!(ENDED))) {
         // If this fails too, pruning deletes the file a day later.
         let _ = repository.delete(&backup).await;
         return Err(error);
@@ -163,30 +163,28 @@ async fn complete(
     repository: &Repository,
     backup: &Backup,
     description: &Description,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     while !session.has_ended() {
         let described = match repository.has_sha256(backup, &description.sha256).await {
             Ok(false) => {
-                return Err(format!(
-                    "{backup}: the SHA-256 of the uploaded file is wrong"
-                ));
+                bail!("{backup}: the SHA-256 of the uploaded file is wrong");
             }
             Ok(true) => repository.describe_upload(backup.name, description).await,
-            Err(error) => Err(format!("reading the upload back: {error}")),
+            Err(error) => Err(anyhow!("reading the upload back: {error}")),
         };
         match described {
             Ok(_) => return Ok(()),
             Err(error) => session.failures.report(TASK, &error).await,
         }
     }
-    Err(ENDED.to_owned())
+    Err(anyhow!(ENDED))
 }
 
 /// The timelines that this one replaces. Warns if the cluster's folder has others.
 async fn superseded(
     session: &Session<'_>,
     repository: &Repository,
-) -> Result<Vec<TimelineEnd>, String> {
+) -> anyhow::Result<Vec<TimelineEnd>> {
     let mut catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     if session.lineage.len() > 1
         && catalog
@@ -221,7 +219,7 @@ async fn prune(session: &Session<'_>, repository: &Repository) {
         let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
         let own = catalog
             .get(session.timeline())
-            .ok_or("the new backup is not listed")?;
+            .context("the new backup is not listed")?;
         repository
             .prune(own, session.context.plan.retention, Utc::now())
             .await
@@ -235,7 +233,7 @@ async fn prune(session: &Session<'_>, repository: &Repository) {
         Err(error) => {
             session.context.reader.member.metrics.backup.failures.inc();
             tracing::error!(
-                error,
+                %error,
                 "deleting old backups failed; retrying after the next backup"
             );
         }
@@ -248,7 +246,7 @@ async fn upload(
     repository: &Repository,
     view: &Arc<ReadView>,
     name: Name,
-) -> Result<(u64, Digest), String> {
+) -> anyhow::Result<(u64, Digest)> {
     let export = measure(session, view).await?;
     let mut upload = repository
         .upload(&session.cluster, name, export.bytes())
@@ -263,11 +261,11 @@ async fn upload(
 }
 
 /// Runs the first pass of an export, which yields no data but the length of the file.
-async fn measure(session: &Session<'_>, view: &Arc<ReadView>) -> Result<Export, String> {
-    let mut export = Export::begin(view.clone()).map_err(|fault| fault.to_string())?;
+async fn measure(session: &Session<'_>, view: &Arc<ReadView>) -> anyhow::Result<Export> {
+    let mut export = Export::begin(view.clone())?;
     while export.bytes() == 0 {
         let next = next_piece(&session.context.reader, export).await;
-        (export, _) = next.map_err(|error| error.text().to_owned())?;
+        (export, _) = next.map_err(|error| anyhow!("{}", error.text()))?;
     }
     Ok(export)
 }
@@ -276,11 +274,11 @@ async fn send(
     session: &Session<'_>,
     mut export: Export,
     upload: &mut Upload,
-) -> Result<u64, String> {
+) -> anyhow::Result<u64> {
     let mut sent = 0;
     loop {
         let next = next_piece(&session.context.reader, export).await;
-        let (same, piece) = next.map_err(|error| error.text().to_owned())?;
+        let (same, piece) = next.map_err(|error| anyhow!("{}", error.text()))?;
         export = same;
         let (data, is_last) = match piece {
             Piece::Nothing => continue,
@@ -290,7 +288,7 @@ async fn send(
         sent += data.len() as u64;
         session.throttle(data.len()).await;
         let uploaded = session.ended.run_until_cancelled(upload.send(data));
-        uploaded.await.ok_or(ENDED)??;
+        uploaded.await.context(ENDED)??;
         if is_last {
             return Ok(sent);
         }

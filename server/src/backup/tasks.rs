@@ -70,7 +70,7 @@ async fn open(session: &Session<'_>) -> Option<(Repository, Timeline)> {
                 identities: None,
             });
             let timeline = location_check::own_timeline(session, &repository).await?;
-            Ok::<_, String>((repository, timeline))
+            anyhow::Ok((repository, timeline))
         };
         match opened.await {
             Ok(opened) => {

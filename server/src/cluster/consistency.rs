@@ -7,6 +7,7 @@
 
 use super::probe::Prober;
 use crate::{error::ApiError, member::exit_fatally, read::Reader, write::propose::Proposer};
+use anyhow::anyhow;
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sternpost_mixed::Mixed;
@@ -228,7 +229,10 @@ impl ConsistencyChecker {
         let mut has_caught_up = false;
         for _ in 0..LAG_ATTEMPTS {
             let answer = match member.etcd_member(id) {
-                Some(etcd) => etcd.hash_kv(revision).await,
+                Some(etcd) => etcd
+                    .hash_kv(revision)
+                    .await
+                    .map_err(|error| error.to_string()),
                 None => {
                     let answer =
                         client.hash_kv(self.prober.request(id, HashKvRequest { revision }));
@@ -267,7 +271,7 @@ impl ConsistencyChecker {
 
     /// Runs etcd's initial corruption check, before this member serves clients. Fails if this
     /// member's data differs from that of any member that answers.
-    pub async fn check_at_start(&self) -> Result<(), String> {
+    pub async fn check_at_start(&self) -> anyhow::Result<()> {
         let member = &self.reader.member;
         tracing::info!("starting initial corruption check");
         if member.node.reads().view().applied().is_none() {
@@ -278,7 +282,7 @@ impl ConsistencyChecker {
             check_digests_match(&by_digest, &format!("entry {index} of the log"))?;
         }
         let hashes = self.hashes(member.config.request_timeout()).await;
-        let (own, by_hash) = hashes.map_err(|error| error.text().to_owned())?;
+        let (own, by_hash) = hashes.map_err(|error| anyhow!(error.text()))?;
         check_digests_match(&by_hash, &format!("revision {}", own.hash_revision))?;
         tracing::info!(
             compared = by_hash.len() - 1,
@@ -343,7 +347,7 @@ impl ConsistencyChecker {
 
 /// Fails if another member's digest differs from this member's. The first entry in `found` is this
 /// member's.
-fn check_digests_match(found: &[(u64, u32)], position: &str) -> Result<(), String> {
+fn check_digests_match(found: &[(u64, u32)], position: &str) -> anyhow::Result<()> {
     let [(own, digest), others @ ..] = found else {
         return Ok(());
     };
@@ -352,7 +356,7 @@ fn check_digests_match(found: &[(u64, u32)], position: &str) -> Result<(), Strin
     if differ.is_empty() {
         return Ok(());
     }
-    Err(format!(
+    Err(anyhow!(
         "{own:x} found data inconsistency with peers: at {position} its data differs from that of {}. If this member is \
          the corrupt one, {ADVICE}",
         differ.join(", ")
@@ -398,7 +402,9 @@ mod tests {
     #[test]
     fn initial_check_fails_if_a_peer_differs() {
         check_digests_match(&[(1, 7), (2, 7)], "entry 5").unwrap();
-        let refused = check_digests_match(&[(1, 7), (2, 7), (0xa, 8)], "entry 5").unwrap_err();
+        let refused = check_digests_match(&[(1, 7), (2, 7), (0xa, 8)], "entry 5")
+            .unwrap_err()
+            .to_string();
         assert!(refused.starts_with("1 found data inconsistency with peers: at entry 5"));
         assert!(refused.contains("that of a. "), "{refused}");
     }

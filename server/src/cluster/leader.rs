@@ -152,7 +152,7 @@ impl LeaderLink {
         &self,
         leader: u64,
         deadline: Instant,
-        call: impl Future<Output = Result<A, String>>,
+        call: impl Future<Output = anyhow::Result<A>>,
     ) -> Option<A> {
         tokio::select! {
             biased;

@@ -106,7 +106,7 @@ pub(super) async fn change_at(
         let promoted = timeout_at(deadline, leader.promote(*id, token)).await;
         promoted
             .map_err(|_| ForwardError::OutcomeUnknown)?
-            .map_err(|text| not_promoted(&text))?;
+            .map_err(|error| not_promoted(&error.to_string()))?;
     } else {
         let sent = leader.propose_change(change);
         sent.map_err(|_| ForwardError::Retry)?;

@@ -280,7 +280,7 @@ impl Prober {
     fn note_error(&self, id: u64, error: &PeerError) {
         if *error == PeerError::Removed {
             self.member.role.set_removed();
-        } else if error.is_foreign_server()
+        } else if *error == PeerError::ForeignServer
             && let Some(link) = self.links.lock().get_mut(&id)
             && !std::mem::replace(&mut link.is_reported, true)
         {

@@ -4,6 +4,7 @@ use super::*;
 use crate::api::tests::TestServer;
 use crate::listener_service::ListenerService;
 use crate::member::NodeObserver;
+use anyhow::anyhow;
 use http_body_util::BodyExt as _;
 use hyper::service::Service as _;
 use sternpost_auth::Tokens;
@@ -31,7 +32,7 @@ impl Fixture {
         let metrics = Metrics::default();
         let role = Arc::default();
         let members = GrpcTransport::plain(config.election_timeout);
-        let bootstrap = identify(&config, &dir, &members, &|_| Err(String::new())).unwrap();
+        let bootstrap = identify(&config, &dir, &members, &|_| Err(anyhow!("no etcd"))).unwrap();
         let observer = NodeObserver::new(&config, &metrics, &role);
         let node = open_node(
             bootstrap,

@@ -60,7 +60,7 @@ pub fn exec(restart: Restart, member: &Path) -> String {
             Ok(()) => tracing::warn!(
                 "membership: marked this member's data as retired; restarting to join under a new ID"
             ),
-            Err(error) => return error,
+            Err(error) => return error.to_string(),
         },
         Restart::ForceNewCluster => {
             tracing::warn!("membership: recovery requested; restarting as the only member")

@@ -3,13 +3,14 @@
 use crate::{
     actor::{Actor, Client, Connection},
     cluster::Change,
+    error::ApiError,
     http::members_json,
     rpc::Admission as _,
     services::Services,
 };
 use http::HeaderMap;
 use std::sync::Arc;
-use sternpost_mixed::Host;
+use sternpost_mixed::{Host, PromoteError};
 use sternpost_proto::{etcdserverpb as pb, internal::HashKvResponse};
 use tokio::time::Instant;
 use tonic::Status;
@@ -51,7 +52,7 @@ impl Host for EtcdHost {
         }))
     }
 
-    async fn promote(&self, id: u64, headers: &HeaderMap) -> Result<String, Status> {
+    async fn promote(&self, id: u64, headers: &HeaderMap) -> Result<String, PromoteError> {
         let (member, connection) = (&self.0.member, Connection::default());
         let actor = Actor::Client(Client {
             credentials: member.credentials(headers, &connection, false, true),
@@ -60,11 +61,14 @@ impl Host for EtcdHost {
             audit: None,
             meter: None,
         });
-        member.check_permission(&actor, |rights| rights.admin())?;
+        member
+            .check_permission(&actor, |rights| rights.admin())
+            .map_err(not_promoted)?;
         self.0
             .membership
             .change_as_leader(&Change::Promote { id })
-            .await?;
+            .await
+            .map_err(not_promoted)?;
         Ok(members_json(&member.node.reads().view()))
     }
 
@@ -75,5 +79,13 @@ impl Host for EtcdHost {
             hash_revision: found.hash_revision,
             compact_revision: found.compact_revision,
         })
+    }
+}
+
+fn not_promoted(error: ApiError) -> PromoteError {
+    match error {
+        ApiError::LearnerNotReady => PromoteError::NotReady(error.into()),
+        ApiError::MemberNotLearner => PromoteError::NotLearner(error.into()),
+        _ => PromoteError::Failed(error.into()),
     }
 }

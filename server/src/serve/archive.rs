@@ -6,6 +6,7 @@
 
 use super::staged_restore::{self, StagedRestore};
 use crate::backup::{BackupPlan, list_catalog, own_hosts};
+use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::BoxFuture;
 use std::{
     fs::{self, File},
@@ -39,17 +40,21 @@ impl MemberArchive {
         }
     }
 
-    fn start_restore(&self, request: &RestoreClusterRequest) -> Result<StagedRestore, String> {
+    fn start_restore(&self, request: &RestoreClusterRequest) -> anyhow::Result<StagedRestore> {
         let config = &self.config;
         if !config.wal_dir.as_os_str().is_empty() {
-            return Err("a member with --wal-dir can't restore its backups: run `sternpost snapshot restore`, or add --from member".to_owned());
+            bail!(
+                "a member with --wal-dir can't restore its backups: run `sternpost snapshot restore`, or add --from member"
+            );
         }
-        let state = request.state.ok_or("the request names no state")?;
+        let state = request.state.context("the request names no state")?;
         let mut options = config.sternpost_restore_options.clone();
         // The other options choose a state for a start without data.
         options.retain(|it| it.starts_with("identity="));
         if options.is_empty() && !config.sternpost_backup_recipients.is_empty() {
-            return Err("the backups are encrypted: restart the member with --sternpost-restore-options identity=FILE (in the chart: restore.identitySecret), or add --from member".to_owned());
+            bail!(
+                "the backups are encrypted: restart the member with --sternpost-restore-options identity=FILE (in the chart: restore.identitySecret), or add --from member"
+            );
         }
         options.push(format!("at-point={}:{}", state.timeline, state.index));
         options.push(format!("raise-revision={}", !request.keeps_revision));
@@ -64,7 +69,7 @@ pub fn recovered_dir(config: &Config) -> PathBuf {
 
 #[tonic::async_trait]
 impl Archive for MemberArchive {
-    async fn find_end(&self) -> Result<FindArchiveEndResponse, String> {
+    async fn find_end(&self) -> anyhow::Result<FindArchiveEndResponse> {
         // Only a member that has taken backups has created their directory.
         let exists = |plan: &BackupPlan| match &plan.location {
             Location::Directory(path) => fs::exists(path).unwrap_or(true),
@@ -99,12 +104,12 @@ impl Archive for MemberArchive {
     async fn restore(
         &self,
         request: &RestoreClusterRequest,
-        confirm: BoxFuture<'_, Result<(), String>>,
-    ) -> Result<(), String> {
+        confirm: BoxFuture<'_, anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
         let _turn = self
             .restoring
             .try_lock()
-            .map_err(|_| "the member is restoring already")?;
+            .map_err(|_| anyhow!("the member is restoring already"))?;
         let mut restore = self.start_restore(request)?;
         tracing::warn!("membership: recovery requested; restoring the backups");
         while !restore.is_done()? {
@@ -115,6 +120,6 @@ impl Archive for MemberArchive {
         staged_restore::discard(&recovered);
         let kept = fs::rename(&restore.staging, recovered);
         kept.and_then(|()| File::open(&self.config.data_dir)?.sync_all())
-            .map_err(|error| format!("can't keep the restored data: {error}"))
+            .map_err(|error| anyhow!("can't keep the restored data: {error}"))
     }
 }

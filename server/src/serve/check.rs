@@ -2,6 +2,7 @@
 
 use super::initial_data::InitialData;
 use crate::{api::RootPassword, backup::BackupPlan};
+use anyhow::anyhow;
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf};
 use sternpost_auth::Tokens;
 use sternpost_config::{Config, join_urls};
@@ -10,7 +11,7 @@ use sternpost_tls::Tls;
 
 /// Checks flags, certificates and keys. Returns a summary of what the server would do, or the first
 /// error.
-pub fn run(mut config: Config) -> Result<String, String> {
+pub fn run(mut config: Config) -> anyhow::Result<String> {
     bootstrap::check(&config)?;
     let found = format!(
         "The configuration is valid: {} would serve clients on {} and members on {}, with its data in {}.\n",
@@ -34,11 +35,11 @@ pub fn run(mut config: Config) -> Result<String, String> {
 struct Scratch(PathBuf);
 
 impl Scratch {
-    fn new() -> Result<Self, String> {
+    fn new() -> anyhow::Result<Self> {
         let name = format!("sternpost-check-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
         let made = fs::DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(|error| format!("{}: {error}", path.display()))?;
+        made.map_err(|error| anyhow!("{}: {error}", path.display()))?;
         Ok(Self(path))
     }
 }

@@ -5,6 +5,7 @@
 
 use super::staged_restore::{self, StagedRestore};
 use crate::backup::own_hosts;
+use anyhow::{anyhow, bail};
 use std::time::{Duration, Instant};
 use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope};
 use sternpost_config::{Config, IfBackupsExist};
@@ -31,24 +32,23 @@ enum State {
 
 impl<'a> InitialData<'a> {
     /// Checks the flags.
-    pub fn new(config: &'a Config) -> Result<Self, String> {
+    pub fn new(config: &'a Config) -> anyhow::Result<Self> {
         let (url, policy) = (
             &config.sternpost_restore_url,
             config.sternpost_if_backups_exist,
         );
         if !url.is_empty() {
-            Location::parse(url).map_err(|error| format!("--sternpost-restore-url: {error}"))?;
+            Location::parse(url).map_err(|error| anyhow!("--sternpost-restore-url: {error}"))?;
         }
         let is_unused = url.is_empty() && policy == IfBackupsExist::Ignore;
         if !is_unused && config.sternpost_join.is_empty() {
-            return Err(
-                "--sternpost-restore-url and --sternpost-if-backups-exist need --sternpost-join"
-                    .to_owned(),
-            );
+            bail!("--sternpost-restore-url and --sternpost-if-backups-exist need --sternpost-join");
         }
         let may_restore = !url.is_empty() || policy == IfBackupsExist::Restore;
         if may_restore && !config.wal_dir.as_os_str().is_empty() {
-            return Err("a member with --wal-dir can't restore at its start: run `sternpost snapshot restore`".to_owned());
+            bail!(
+                "a member with --wal-dir can't restore at its start: run `sternpost snapshot restore`"
+            );
         }
         Ok(Self {
             config,
@@ -73,12 +73,12 @@ impl<'a> InitialData<'a> {
                 Err(why) => Err(why),
             },
         };
-        self.state = next.unwrap_or_else(|why| State::Failed(why, Instant::now()));
+        self.state = next.unwrap_or_else(|why| State::Failed(why.to_string(), Instant::now()));
         Err("preparing the data of the new cluster".to_owned())
     }
 
     /// Moves restored data into the vacant data directory. Returns whether there was any.
-    pub fn install(&self) -> Result<bool, String> {
+    pub fn install(&self) -> anyhow::Result<bool> {
         match &self.state {
             State::Restoring(done) => {
                 staged_restore::install(self.config, &done.staging).map(|()| true)
@@ -87,7 +87,7 @@ impl<'a> InitialData<'a> {
         }
     }
 
-    async fn decide(&self) -> Result<State, String> {
+    async fn decide(&self) -> anyhow::Result<State> {
         let config = self.config;
         if !config.sternpost_restore_url.is_empty() {
             return self.restore(&config.sternpost_restore_url, None);
@@ -97,9 +97,9 @@ impl<'a> InitialData<'a> {
         };
         let listing = async { Catalog::load(&Repository::create(&plan.location)?, None).await };
         let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await;
-        let listed = listed.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+        let listed = listed.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let mut catalog = listed.map_err(|error| {
-            format!(
+            anyhow!(
                 "can't look for backups in --sternpost-backup-url: {error}; repair that, {CHOICES}"
             )
         })?;
@@ -117,14 +117,14 @@ impl<'a> InitialData<'a> {
             }
             ref found => {
                 let ids: Vec<u64> = found.iter().map(|it| it.id).collect();
-                Err(format!(
+                Err(anyhow!(
                     "no member has data, but --sternpost-backup-url has backups that may be this cluster's (timelines {ids:?}): {CHOICES}"
                 ))
             }
         }
     }
 
-    fn restore(&self, url: &str, timeline: Option<u64>) -> Result<State, String> {
+    fn restore(&self, url: &str, timeline: Option<u64>) -> anyhow::Result<State> {
         let mut options = self.config.sternpost_restore_options.clone();
         options.extend(timeline.map(|id| format!("timeline={id}")));
         StagedRestore::start(self.config, url, &options).map(State::Restoring)

@@ -47,7 +47,7 @@ impl AutoJoin {
         config: &Config,
         tls: &Tls,
         metrics: &Metrics,
-    ) -> Result<ControlFlow<SignalKind, Option<Self>>, String> {
+    ) -> anyhow::Result<ControlFlow<SignalKind, Option<Self>>> {
         let mut join = Self {
             routes: Arc::new(PeerRoutes::new(config)),
             bootstrap: None,
@@ -82,7 +82,7 @@ impl AutoJoin {
                 ));
                 // A DNS lookup that hangs must not delay the start.
                 runtime.shutdown_background();
-                if let Some(signal) = waited.map_err(|error| error.to_string())? {
+                if let Some(signal) = waited? {
                     return Ok(ControlFlow::Break(signal));
                 }
                 dir.clear(config)?;
@@ -102,7 +102,7 @@ impl AutoJoin {
     }
 
     /// Writes the files that a new member needs before its node opens.
-    pub fn prepare(&self, dir: &DataDir) -> Result<(), String> {
+    pub fn prepare(&self, dir: &DataDir) -> anyhow::Result<()> {
         match &self.bootstrap {
             Some(bootstrap) if self.joins_mixed => prepare_mixed(dir, bootstrap.identity()),
             _ => Ok(()),

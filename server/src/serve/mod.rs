@@ -30,6 +30,7 @@ use crate::{
     services::Services,
     transport::{Limits, PeerListeners, Transport, default_host},
 };
+use anyhow::anyhow;
 use join::AutoJoin;
 use signals::Signals;
 use sockets::{ListenerServices, Sockets};
@@ -111,7 +112,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
 }
 
 /// Fills in the defaults that depend on this host.
-fn with_host(mut config: Config) -> Result<Config, String> {
+fn with_host(mut config: Config) -> anyhow::Result<Config> {
     if config.sternpost_memory_limit == 0 {
         config.sternpost_memory_limit = sternpost_process::memory::available_bytes().unwrap_or(0);
     }
@@ -165,18 +166,18 @@ fn check_config(loaded: Loaded) -> i32 {
 
 /// Locks the process's memory if `--memory-mlock` is set, so that it is not swapped out. Pages that
 /// are reserved but unused are not faulted in.
-fn lock_memory(config: &Config) -> Result<(), String> {
+fn lock_memory(config: &Config) -> anyhow::Result<()> {
     use rustix::mm::{MlockAllFlags as Flags, mlockall};
     if !config.memory_mlock {
         return Ok(());
     }
     mlockall(Flags::CURRENT | Flags::FUTURE | Flags::ONFAULT).map_err(|error| {
-        format!("--memory-mlock: {error}: raise the locked memory limit (ulimit -l, LimitMEMLOCK=), or omit the flag")
+        anyhow!("--memory-mlock: {error}: raise the locked memory limit (ulimit -l, LimitMEMLOCK=), or omit the flag")
     })
 }
 
 /// Runs the server until it ends, and returns the reason.
-fn serve(mut config: Config) -> Result<ExitReason, String> {
+fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     let tls = Tls::open(&config)?;
     let tokens = Tokens::load(&config)?;
     BackupPlan::new(&config)?;
@@ -221,15 +222,15 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     });
     drop(dir);
     traces::stop();
-    ended.map_err(|error| error.to_string())
+    ended.map_err(anyhow::Error::from)
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, String> {
+fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .thread_name("member")
         .build();
-    runtime.map_err(|error| error.to_string())
+    runtime.map_err(anyhow::Error::from)
 }
 
 /// As in etcd, a collector address that can't be used doesn't keep the member from serving.
@@ -253,7 +254,7 @@ fn start_telemetry(config: &Config) {
     }
 }
 
-fn open_audit_log(config: &Config) -> Result<Option<Arc<Audit>>, String> {
+fn open_audit_log(config: &Config) -> anyhow::Result<Option<Arc<Audit>>> {
     let path = &config.audit_log;
     if path.as_os_str().is_empty() {
         return Ok(None);
@@ -261,7 +262,7 @@ fn open_audit_log(config: &Config) -> Result<Option<Arc<Audit>>, String> {
     let audit = Audit::start(path.clone(), config.audit_log_max_size);
     audit
         .map(Some)
-        .map_err(|error| format!("--audit-log {}: {error}", path.display()))
+        .map_err(|error| anyhow!("--audit-log {}: {error}", path.display()))
 }
 
 /// Why the server exits.
@@ -429,7 +430,7 @@ async fn close(
         match bootstrap::retire(&member.config.data_dir.join("member")) {
             Ok(()) => tracing::info!("membership: left the cluster"),
             Err(error) => tracing::warn!(
-                error,
+                %error,
                 "membership: left the cluster, but can't mark the data as retired"
             ),
         }

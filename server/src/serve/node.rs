@@ -44,7 +44,7 @@ impl Peers {
         (config, dir): (&Config, &DataDir),
         metrics: &Metrics,
         observer: Arc<dyn Observer>,
-    ) -> Result<(RaftNode, Option<Arc<Mixed>>), String> {
+    ) -> anyhow::Result<(RaftNode, Option<Arc<Mixed>>)> {
         let ask_etcd =
             |urls: &[String]| super::runtime()?.block_on(ask_for_members(&self.http1, urls));
         let bootstrap = given.map_or_else(
@@ -69,7 +69,7 @@ impl Peers {
         let running = mixed.clone();
         node.peer_runtime().spawn(async move {
             if let Err(error) = running.run().await {
-                exit_fatally(&error);
+                exit_fatally(&error.to_string());
             }
         });
         Ok((node, Some(mixed)))

@@ -5,6 +5,7 @@
 //! all later ones start from a snapshot, so the change needs no log entry.
 
 use crate::{cluster, member::restart};
+use anyhow::anyhow;
 use chrono::Utc;
 use std::time::Duration;
 use sternpost_backup::unused_revision;
@@ -21,9 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub fn if_requested(
     config: &Config,
     dir: &DataDir,
-    open: impl FnOnce(&Config) -> Result<RaftNode, String>,
-) -> Result<bool, String> {
-    let failed = |error: &dyn std::fmt::Display| format!("can't recover the cluster: {error}");
+    open: impl FnOnce(&Config) -> anyhow::Result<RaftNode>,
+) -> anyhow::Result<bool> {
+    let failed = |error: &dyn std::fmt::Display| anyhow!("can't recover the cluster: {error}");
     let requested = restart::requested_recovery(&dir.member);
     let Some(known) = requested.map_err(|error| failed(&error))? else {
         return Ok(false);

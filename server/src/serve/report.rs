@@ -43,8 +43,8 @@ pub fn arguments(program: &str, arguments: &[String]) {
 }
 
 /// Logs why the server could not start.
-pub fn fatal(error: &str) {
-    tracing::error!(target: FATAL, error, "failed to start");
+pub fn fatal(error: &dyn std::fmt::Display) {
+    tracing::error!(target: FATAL, error = error.to_string(), "failed to start");
 }
 
 fn texts(urls: &[Url]) -> Vec<String> {

@@ -26,7 +26,7 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    pub fn bind(config: &Config, tls: &Tls) -> Result<Self, String> {
+    pub fn bind(config: &Config, tls: &Tls) -> anyhow::Result<Self> {
         let each = |urls: &[Url], tls: &Option<Arc<TlsAcceptor>>| {
             urls.iter()
                 .map(|url| Listener::bind(url, config, tls.as_ref()))
@@ -50,7 +50,7 @@ fn shared(
     urls: &[Url],
     config: &Config,
     tls: Option<&Arc<TlsAcceptor>>,
-) -> Result<Vec<Listener>, String> {
+) -> anyhow::Result<Vec<Listener>> {
     let mut all: Vec<Listener> = Vec::new();
     for url in urls {
         match all.iter_mut().find(|known| known.url.has_same_address(url)) {

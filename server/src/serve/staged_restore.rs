@@ -1,6 +1,7 @@
 //! Runs `snapshot restore` as a child process into a staging directory, so that the server keeps
 //! answering meanwhile, and installs the result as the data of a sole member.
 
+use anyhow::anyhow;
 use std::{
     fs::{self, File},
     io,
@@ -24,8 +25,8 @@ pub struct StagedRestore {
 impl StagedRestore {
     /// Starts to restore `url`. `options` are flags of `snapshot restore` without their dashes. The
     /// revision is raised unless they decide about it.
-    pub fn start(config: &Config, url: &str, options: &[String]) -> Result<Self, String> {
-        let failed = |error: io::Error| format!("can't start the restore: {error}");
+    pub fn start(config: &Config, url: &str, options: &[String]) -> anyhow::Result<Self> {
+        let failed = |error: io::Error| anyhow!("can't start the restore: {error}");
         let staging = staging_dir(config);
         discard(&staging);
         fs::create_dir(&staging).map_err(failed)?;
@@ -58,9 +59,9 @@ impl StagedRestore {
     }
 
     /// Whether the restore has finished. Fails if it has failed.
-    pub fn is_done(&mut self) -> Result<bool, String> {
-        match self.child.try_wait().map_err(|error| error.to_string())? {
-            Some(status) if !status.success() => Err(format!(
+    pub fn is_done(&mut self) -> anyhow::Result<bool> {
+        match self.child.try_wait()? {
+            Some(status) if !status.success() => Err(anyhow!(
                 "the restore failed ({status}): {}",
                 output(&self.staging)
             )),
@@ -98,8 +99,8 @@ pub fn has_data(staging: &Path) -> bool {
 }
 
 /// Moves the data of a finished restore into the vacant data directory.
-pub fn install(config: &Config, staging: &Path) -> Result<(), String> {
-    let failed = |error: io::Error| format!("can't install the restored data: {error}");
+pub fn install(config: &Config, staging: &Path) -> anyhow::Result<()> {
+    let failed = |error: io::Error| anyhow!("can't install the restored data: {error}");
     let member = config.data_dir.join("member");
     if member.exists() {
         fs::rename(&member, staging.join("vacant")).map_err(failed)?;

@@ -1,5 +1,6 @@
 //! TCP and Unix sockets behind common types: [`Listener`] and [`Stream`].
 
+use anyhow::anyhow;
 use rustix::net::{RecvFlags, recv};
 use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
 use std::{
@@ -62,7 +63,7 @@ impl Listener {
         url: &Url,
         config: &Config,
         tls: Option<&Arc<TlsAcceptor>>,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let bound = match url.scheme {
             Scheme::Http | Scheme::Https => bind_tcp(url, config).map(|socket| (socket, None)),
             Scheme::Unix | Scheme::Unixs => {
@@ -76,7 +77,7 @@ impl Listener {
             } else {
                 ("tcp", url.authority.clone())
             };
-            format!("listen {network} {at}: bind: {}", go_text(&error))
+            anyhow!("listen {network} {at}: bind: {}", go_text(&error))
         })?;
         let address = match &file {
             Some(path) => path.display().to_string(),
@@ -355,7 +356,7 @@ mod tests {
         let again = Url::parse(&format!("http://{}", first.address)).unwrap();
         let error = Listener::bind(&again, &config, None).err().unwrap();
         assert_eq!(
-            error,
+            error.to_string(),
             format!("listen tcp {}: bind: address already in use", first.address)
         );
     }

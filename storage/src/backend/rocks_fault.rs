@@ -14,9 +14,6 @@ const CORRUPTION: &str = "Corruption";
 const MANIFEST_HINT: (&str, &str) = ("  The file ", " may be corrupted.");
 /// The error for a damaged properties block of a table file. RocksDB doesn't say which file.
 const TABLE_PROPERTIES: &str = "properties unsorted";
-/// Tells the operator how to recover from a corrupt store.
-const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
-    from the cluster and add it again with an empty data directory";
 
 /// Converts a RocksDB error to a `Fault`.
 pub(super) fn fault(error: rocksdb::Error) -> Fault {
@@ -38,7 +35,7 @@ fn classify(mut text: String) -> Fault {
                 false => format!("{what}, in {list} or in one of the files that it lists"),
             };
         }
-        text = format!("{}. {ADVICE}", text.trim_end_matches(['.', ' ']));
+        return Fault::DamagedFiles(text.trim_end_matches(['.', ' ']).to_owned());
     }
     Fault::Backend(text)
 }
@@ -79,9 +76,9 @@ pub(super) fn check_current(store: &Path) -> Result<(), Fault> {
     for entry in std::fs::read_dir(store).map_err(io)? {
         let name = entry.map_err(io)?.file_name();
         if name.to_string_lossy().ends_with(".sst") {
-            return Err(Fault::Corrupt {
-                place: current.display().to_string(),
-                detail: format!("file is missing, but {} exists. {ADVICE}", name.display()),
+            return Err(Fault::MissingFile {
+                path: current.display().to_string(),
+                existing: name.display().to_string(),
             });
         }
     }
@@ -91,6 +88,7 @@ pub(super) fn check_current(store: &Path) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::ADVICE;
 
     /// When RocksDB opens a damaged store, it blames the manifest, even if another file is damaged.
     /// Our message must name the right file and tell the operator what to do.

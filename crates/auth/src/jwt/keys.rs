@@ -1,6 +1,7 @@
 //! Signing and verification keys for JWTs. The signing methods are those that etcd supports,
 //! implemented with aws-lc-rs.
 
+use anyhow::{Context as _, anyhow, bail};
 use aws_lc_rs::{
     hmac,
     rand::SystemRandom,
@@ -78,11 +79,11 @@ impl Keys {
         method: Method,
         private: Option<&[u8]>,
         public: Option<&[u8]>,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let private = private.filter(|file| !file.is_empty());
         if let Method::Secret(algorithm) = method {
             // The secret is the whole file, including a final newline.
-            let secret = private.ok_or("auth: missing key data: priv-key is unset or empty")?;
+            let secret = private.context("auth: missing key data: priv-key is unset or empty")?;
             return Ok(Self {
                 signer: Some(Signer::Secret(hmac::Key::new(algorithm, secret))),
                 public: None,
@@ -96,9 +97,7 @@ impl Keys {
             (_, Some(file)) => public_from_pem(method, file)?,
             (Some(signer), None) => signer.public(method)?,
             (None, None) => {
-                return Err(
-                    "auth: missing key data: neither priv-key nor pub-key is set".to_owned(),
-                );
+                bail!("auth: missing key data: neither priv-key nor pub-key is set");
             }
         };
         let keys = Self {
@@ -107,7 +106,7 @@ impl Keys {
         };
         match keys.sign(b"") {
             Some(signature) if !keys.verify(b"", &signature) => {
-                Err("auth: public and private keys don't match".to_owned())
+                Err(anyhow!("auth: public and private keys don't match"))
             }
             _ => Ok(keys),
         }
@@ -145,7 +144,7 @@ impl Keys {
 
 impl Signer {
     /// Reads a private key in PKCS#1, SEC1 or PKCS#8 format.
-    fn from_pem(method: Method, file: &[u8]) -> Result<Self, String> {
+    fn from_pem(method: Method, file: &[u8]) -> anyhow::Result<Self> {
         let key = blocks(file).find_map(|der| match method {
             Method::Secret(_) => None,
             Method::Rsa(encoding, _) => rsa::KeyPair::from_pkcs8(&der)
@@ -160,12 +159,13 @@ impl Signer {
                 .map(Self::Ed25519),
         });
         key.ok_or_else(|| {
-            "priv-key holds no private key for this sign-method (PEM, RSA of 2048 bits or more)"
-                .to_owned()
+            anyhow!(
+                "priv-key holds no private key for this sign-method (PEM, RSA of 2048 bits or more)"
+            )
         })
     }
 
-    fn public(&self, method: Method) -> Result<ParsedPublicKey, String> {
+    fn public(&self, method: Method) -> anyhow::Result<ParsedPublicKey> {
         let key = match self {
             // Not reached: `Keys::new` returns early for HMAC, which has no public key.
             Self::Secret(_) => None,
@@ -173,12 +173,12 @@ impl Signer {
             Self::Ecdsa(key) => parsed(method, key.public_key().as_ref()),
             Self::Ed25519(key) => parsed(method, key.public_key().as_ref()),
         };
-        key.ok_or_else(|| "cannot derive the public key from priv-key".to_owned())
+        key.ok_or_else(|| anyhow!("cannot derive the public key from priv-key"))
     }
 }
 
 /// Reads a public key, or the public key of a certificate.
-fn public_from_pem(method: Method, file: &[u8]) -> Result<ParsedPublicKey, String> {
+fn public_from_pem(method: Method, file: &[u8]) -> anyhow::Result<ParsedPublicKey> {
     let key = blocks(file).find_map(|der| {
         let of_certificate = x509_parser::parse_x509_certificate(&der)
             .ok()
@@ -186,9 +186,8 @@ fn public_from_pem(method: Method, file: &[u8]) -> Result<ParsedPublicKey, Strin
         of_certificate.or_else(|| parsed(method, &der))
     });
     key.ok_or_else(|| {
-        "pub-key holds no public key or certificate for this sign-method (PEM, RSA of 2048 bits \
-         or more)"
-            .to_owned()
+        anyhow!("pub-key holds no public key or certificate for this sign-method (PEM, RSA of 2048 bits \
+         or more)")
     })
 }
 

@@ -7,6 +7,7 @@ pub mod fuzz;
 mod keys;
 
 use crate::error::AuthError;
+use anyhow::{Context as _, anyhow};
 use base64::{
     Engine as _, alphabet,
     engine::{GeneralPurpose, GeneralPurposeConfig},
@@ -58,13 +59,13 @@ fn now_secs() -> i64 {
     i64::try_from(now.unwrap_or_default().as_secs()).unwrap_or(i64::MAX)
 }
 
-fn read(name: &str, path: &Path) -> Result<Option<Vec<u8>>, String> {
+fn read(name: &str, path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     if path.as_os_str().is_empty() {
         return Ok(None);
     }
     let read = fs::read(path).map(Some);
     read.map_err(|error| {
-        format!(
+        anyhow!(
             "auth: invalid auth options: {name} {}: {error}",
             path.display()
         )
@@ -73,8 +74,8 @@ fn read(name: &str, path: &Path) -> Result<Option<Vec<u8>>, String> {
 
 impl Jwt {
     /// Loads the key files.
-    pub fn load(options: &JwtOptions) -> Result<Self, String> {
-        let method = Method::find(&options.sign_method).ok_or(
+    pub fn load(options: &JwtOptions) -> anyhow::Result<Self> {
+        let method = Method::find(&options.sign_method).context(
             "auth: invalid auth options: sign-method must be HS256, RS256, PS256, ES256, one of \
              their 384 and 512 variants, or EdDSA",
         )?;

@@ -98,7 +98,7 @@ impl Files {
     }
 }
 
-fn load(method: &str, private: &Path, public: &Path) -> Result<Jwt, String> {
+fn load(method: &str, private: &Path, public: &Path) -> anyhow::Result<Jwt> {
     Jwt::load(&JwtOptions {
         sign_method: method.to_owned(),
         private_key: private.to_owned(),
@@ -257,6 +257,7 @@ fn errors_name_the_unusable_option() {
         load(method, private, public)
             .err()
             .expect("it must be refused")
+            .to_string()
     };
     let cases = [
         (refused("none", &private[0], &none()), "sign-method"),

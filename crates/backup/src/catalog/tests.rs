@@ -59,7 +59,7 @@ impl Files {
     }
 
     /// The timeline and the index; the index is 0 for format 1.
-    async fn find(&self, moment: RestoreGoal) -> Result<(u64, u64), String> {
+    async fn find(&self, moment: RestoreGoal) -> anyhow::Result<(u64, u64)> {
         let dir = tempfile::tempdir().unwrap();
         let repository = Repository::open(&Location::parse(dir.path().to_str().unwrap())?)?;
         let target = Target::find(
@@ -95,9 +95,12 @@ async fn a_restore_replaces_its_relatives_unless_they_go_on() {
     files.full(&[3, 1], 11, 3, Reason::Schedule);
     // Timeline 4 has no backups.
     files.full(&[5, 4, 1], 20, 5, Reason::Schedule);
-    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((5, 20)));
-    assert_eq!(files.find(day(2)).await, Ok((1, 15)));
-    assert_eq!(files.find(RestoreGoal::Revision(10)).await, Ok((1, 10)));
+    assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (5, 20));
+    assert_eq!(files.find(day(2)).await.unwrap(), (1, 15));
+    assert_eq!(
+        files.find(RestoreGoal::Revision(10)).await.unwrap(),
+        (1, 10)
+    );
     assert!(
         files.find(RestoreGoal::Revision(15)).await.is_err(),
         "abandoned"
@@ -110,6 +113,7 @@ async fn a_restore_replaces_its_relatives_unless_they_go_on() {
             .find(RestoreGoal::Latest)
             .await
             .unwrap_err()
+            .to_string()
             .contains("--timeline")
     );
 }
@@ -120,9 +124,16 @@ async fn a_wiped_cluster_is_not_the_default() {
     files.full(&[1], 10, 1, Reason::Schedule);
     files.full(&[3], 1, 3, Reason::Schedule);
     for moment in [RestoreGoal::Latest, day(4), RestoreGoal::Revision(1)] {
-        assert!(files.find(moment).await.unwrap_err().contains("--timeline"));
+        assert!(
+            files
+                .find(moment)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("--timeline")
+        );
     }
-    assert_eq!(files.find(day(2)).await, Ok((1, 10)));
+    assert_eq!(files.find(day(2)).await.unwrap(), (1, 10));
 }
 
 #[tokio::test]
@@ -137,13 +148,21 @@ async fn a_gap_is_an_error_and_clocks_decide_no_order() {
             .find(RestoreGoal::Latest)
             .await
             .unwrap_err()
+            .to_string()
             .contains("--at-point 1:30")
     );
     files.full(&[1], 45, 5, Reason::Repair);
-    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((1, 50)));
-    assert_eq!(files.find(day(3)).await, Ok((1, 30)));
+    assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (1, 50));
+    assert_eq!(files.find(day(3)).await.unwrap(), (1, 30));
     for moment in [day(4), RestoreGoal::Revision(35), RestoreGoal::Revision(42)] {
-        assert!(files.find(moment).await.unwrap_err().contains("gap"));
+        assert!(
+            files
+                .find(moment)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("gap")
+        );
     }
 }
 
@@ -156,11 +175,11 @@ async fn either_format_may_be_the_newest_during_an_upgrade() {
     };
     files.1.complete.push(old(5, 1));
     files.full(&[1], 10, 3, Reason::Schedule);
-    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((1, 10)));
-    assert_eq!(files.find(day(2)).await, Ok((1, 0)));
+    assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (1, 10));
+    assert_eq!(files.find(day(2)).await.unwrap(), (1, 0));
     assert_eq!(files.expired(1, "", 9), [0]);
     files.1.complete.push(old(15, 4));
-    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((1, 0)));
+    assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (1, 0));
 }
 
 #[test]
@@ -237,10 +256,14 @@ async fn a_timeline_without_a_full_backup_counts_until_a_later_one_has_begun() {
     let mut given_up = file(2, 5, 2);
     (given_up.name.after, given_up.name.first) = (4, 5);
     files.1.increments.push(given_up);
-    let refused = files.find(RestoreGoal::Latest).await.unwrap_err();
+    let refused = files
+        .find(RestoreGoal::Latest)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("--timeline"), "{refused}");
     files.full(&[3, 1], 11, 3, Reason::Schedule);
-    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((3, 11)));
+    assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (3, 11));
 }
 
 #[test]

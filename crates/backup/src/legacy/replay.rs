@@ -1,6 +1,7 @@
 //! Applies increments of format 1 to a store that was built from a full backup.
 
 use crate::goal::RestoreGoal;
+use anyhow::anyhow;
 use prost::Message as _;
 use std::collections::BTreeSet;
 use sternpost_datadir::snapshot;
@@ -85,14 +86,16 @@ impl Position {
 
     /// Returns the revision that was reached. Fails if the archive has a gap, or if it ends before
     /// the requested revision.
-    pub fn end(&self) -> Result<i64, String> {
+    pub fn end(&self) -> anyhow::Result<i64> {
         match self.moment {
-            _ if self.is_ambiguous => Err("several histories may continue this backup, which names none: append the name of a backup to the URL".to_owned()),
-            RestoreGoal::Revision(revision) if revision > self.revision => Err(format!(
+            _ if self.is_ambiguous => Err(anyhow!(
+                "several histories may continue this backup, which names none: append the name of a backup to the URL"
+            )),
+            RestoreGoal::Revision(revision) if revision > self.revision => Err(anyhow!(
                 "revision {revision} is not archived: the archive that continues this backup ends at revision {}",
                 self.revision
             )),
-            _ if self.has_gap => Err(format!(
+            _ if self.has_gap => Err(anyhow!(
                 "the archive lacks the increment after revision {0}: --at-revision {0} restores everything before the gap",
                 self.revision
             )),
@@ -149,8 +152,7 @@ impl Replay {
         increment: &Increment,
         part: RevisionRange,
         store: &mut Importer,
-    ) -> Result<(), String> {
-        let text = |error: Fault| error.to_string();
+    ) -> anyhow::Result<()> {
         if let Some(changes) = &increment.leases {
             if changes.complete {
                 self.ended.append(&mut self.leases.clone());
@@ -158,17 +160,16 @@ impl Replay {
             self.ended.extend(&changes.ended);
             for lease in &changes.granted {
                 self.ended.remove(&lease.id);
-                self.grant(lease.id, lease.ttl_secs, store).map_err(text)?;
+                self.grant(lease.id, lease.ttl_secs, store)?;
             }
         }
         for row in part.rows(increment) {
-            let changed = KeyValue::decode(row.value.clone());
-            let lease = changed.map_err(|error| error.to_string())?.lease;
+            let lease = KeyValue::decode(row.value.clone())?.lease;
             if lease != 0 && !self.leases.contains(&lease) {
                 self.ended.insert(lease);
-                self.grant(lease, SHORT_TTL_SECS, store).map_err(text)?;
+                self.grant(lease, SHORT_TTL_SECS, store)?;
             }
-            store.history_row(&row.key, &row.value).map_err(text)?;
+            store.history_row(&row.key, &row.value)?;
         }
         match &increment.auth {
             // Auth changes aren't ordered relative to key changes, so apply them only if the
@@ -191,10 +192,9 @@ impl Replay {
     }
 
     /// Removes the leases that have ended.
-    pub fn finish(self, store: &mut Importer) -> Result<(), String> {
+    pub fn finish(self, store: &mut Importer) -> anyhow::Result<()> {
         for id in self.ended.intersection(&self.leases) {
-            let ended = store.end_lease(LeaseId(*id));
-            ended.map_err(|error| error.to_string())?;
+            store.end_lease(LeaseId(*id))?;
         }
         Ok(())
     }

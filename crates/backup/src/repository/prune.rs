@@ -2,8 +2,9 @@
 
 use super::{DESCRIPTION, Repository, UPLOAD_RECORD, unless_forbidden};
 use crate::{
-    Backup, Location, Retention, Timeline, error::text, partial, retention::UPLOAD_SECS_MAX,
+    Backup, Location, Retention, Timeline, error::store_error, partial, retention::UPLOAD_SECS_MAX,
 };
+use anyhow::anyhow;
 use chrono::{DateTime, TimeDelta, Utc};
 use object_store::{ObjectStoreExt as _, path::Path};
 
@@ -15,7 +16,7 @@ impl Repository {
         timeline: &Timeline,
         retention: Retention,
         now: DateTime<Utc>,
-    ) -> Result<Vec<Backup>, String> {
+    ) -> anyhow::Result<Vec<Backup>> {
         let deleted = self
             .delete_all(retention.expired(timeline, now.timestamp()).iter())
             .await?;
@@ -27,13 +28,13 @@ impl Repository {
         self.abort_all(interrupted).await?;
         if let Location::Directory(directory) = &self.location {
             let deleted = partial::delete(directory.as_ref(), before.into());
-            deleted.map_err(|error| format!("{directory}: {error}"))?;
+            deleted.map_err(|error| anyhow!("{directory}: {error}"))?;
         }
         Ok(deleted)
     }
 
     /// Deletes all files of a timeline. Returns the deleted full backups.
-    pub async fn delete_timeline(&self, timeline: &Timeline) -> Result<Vec<Backup>, String> {
+    pub async fn delete_timeline(&self, timeline: &Timeline) -> anyhow::Result<Vec<Backup>> {
         self.abort_all(timeline.incomplete.iter()).await?;
         // The full backups go first, so that an interruption leaves no older state as the newest.
         let Timeline {
@@ -56,10 +57,10 @@ impl Repository {
         .await
     }
 
-    async fn abort_all(&self, uploads: impl Iterator<Item = &Backup>) -> Result<(), String> {
+    async fn abort_all(&self, uploads: impl Iterator<Item = &Backup>) -> anyhow::Result<()> {
         for upload in uploads {
             if let Some(target) = self.upload_target(&upload.cluster, &upload.name) {
-                target.abort_recorded().await.map_err(text)?;
+                target.abort_recorded().await.map_err(store_error)?;
             }
             self.delete(upload).await?;
         }
@@ -69,7 +70,7 @@ impl Repository {
     async fn delete_all(
         &self,
         files: impl Iterator<Item = &Backup>,
-    ) -> Result<Vec<Backup>, String> {
+    ) -> anyhow::Result<Vec<Backup>> {
         let mut fulls = Vec::new();
         for file in files {
             self.delete(file).await?;
@@ -80,7 +81,7 @@ impl Repository {
 
     /// Deletes a backup or an increment. The metadata file is deleted first, so an interrupted
     /// deletion leaves an incomplete backup.
-    pub async fn delete(&self, file: &Backup) -> Result<(), String> {
+    pub async fn delete(&self, file: &Backup) -> anyhow::Result<()> {
         let suffixes: &[&str] = match file.name.is_full() {
             true => &[DESCRIPTION, "", UPLOAD_RECORD],
             false => &[""],
@@ -95,10 +96,10 @@ impl Repository {
         Ok(())
     }
 
-    async fn delete_at(&self, path: &Path) -> Result<(), String> {
+    async fn delete_at(&self, path: &Path) -> anyhow::Result<()> {
         match self.store.objects.delete(path).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(text(error)),
+            Err(error) => Err(store_error(error)),
         }
     }
 }

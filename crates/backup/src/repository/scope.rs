@@ -2,6 +2,7 @@
 
 use super::{Listing, Repository, is_cluster};
 use crate::{Location, Name, Timeline};
+use anyhow::anyhow;
 
 /// The part of a location that a command is restricted to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub struct Scope {
 
 impl Scope {
     /// Splits a URL into the location and the scope within it.
-    pub async fn split(url: &Location) -> Result<(Location, Self), String> {
+    pub async fn split(url: &Location) -> anyhow::Result<(Location, Self)> {
         let named = url
             .split_last()
             .and_then(|(above, last)| Some((above, last.parse::<Name>().ok()?)));
@@ -55,13 +56,13 @@ impl Scope {
 
     /// The error for a scope without backups.
     #[must_use]
-    pub fn not_found(&self) -> String {
+    pub fn not_found(&self) -> anyhow::Error {
         match (self.backup, self.timeline) {
             (Some(name), _) => {
-                format!("there is no backup {name} with its .json file: `backup list` shows them")
+                anyhow!("there is no backup {name} with its .json file: `backup list` shows them")
             }
-            (_, Some(id)) => format!("there is no timeline {id}: `backup list` shows them"),
-            _ => "there is no backup".to_owned(),
+            (_, Some(id)) => anyhow!("there is no timeline {id}: `backup list` shows them"),
+            _ => anyhow!("there is no backup"),
         }
     }
 }
@@ -71,7 +72,7 @@ async fn is_cluster_folder(
     folder: &Location,
     above: &Location,
     cluster: &str,
-) -> Result<bool, String> {
+) -> anyhow::Result<bool> {
     // The caller reports the error when it opens the location, or creates the directory.
     let Ok(inner) = Repository::open(folder) else {
         return Ok(false);
@@ -98,7 +99,7 @@ mod tests {
             (&file, Some(id), Some(name)),
         ] {
             let (location, scope) = Scope::split(&Location::parse(url).unwrap()).await.unwrap();
-            assert_eq!(Ok(location), Location::parse(&top));
+            assert_eq!(location, Location::parse(&top).unwrap());
             assert_eq!((scope.cluster.as_deref(), scope.backup), (cluster, backup));
         }
     }

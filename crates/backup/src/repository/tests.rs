@@ -63,7 +63,7 @@ async fn backup_round_trips() {
         (vec![saved.clone()], vec![])
     );
     let stored = backups.describe(&saved).await.unwrap().unwrap();
-    assert_eq!(backups.has_sha256(&saved, &stored.sha256).await, Ok(true));
+    assert!(backups.has_sha256(&saved, &stored.sha256).await.unwrap());
     assert_eq!(
         Description {
             sha256: String::new(),
@@ -121,9 +121,9 @@ async fn a_damaged_upload_is_detected() {
     let description = description(100_000);
     let saved = backups.describe_upload(name(1000), &description).await;
     let saved = saved.unwrap();
-    assert_eq!(backups.has_sha256(&saved, &hex(&sent)).await, Ok(true));
+    assert!(backups.has_sha256(&saved, &hex(&sent)).await.unwrap());
     fs::write(dir.path().join(saved.to_string()), vec![8; 100_000]).unwrap();
-    assert_eq!(backups.has_sha256(&saved, &hex(&sent)).await, Ok(false));
+    assert!(!backups.has_sha256(&saved, &hex(&sent)).await.unwrap());
 }
 
 #[tokio::test]
@@ -152,8 +152,8 @@ async fn increments_are_downloaded_in_order() {
     let read: Vec<i64> = read.collect().await;
     assert_eq!(read, (1..=40).collect::<Vec<i64>>());
     assert_eq!(
-        backups.list(Some("00000000000000ab")).await,
-        Ok(Listing::default())
+        backups.list(Some("00000000000000ab")).await.unwrap(),
+        Listing::default()
     );
 }
 
@@ -266,7 +266,10 @@ async fn a_folder_with_an_escaped_name_is_read_and_pruned() {
     }
     let found = current.list(None).await.unwrap().complete;
     assert_eq!(found.len(), 2);
-    assert_eq!(current.describe(&found[0]).await, Ok(Some(description(4))));
+    assert_eq!(
+        current.describe(&found[0]).await.unwrap(),
+        Some(description(4))
+    );
     assert_eq!(prune(&current, 1, chrono::Utc::now()).await, found[..1]);
-    assert_eq!(earlier.list(None).await, Ok(Listing::default()));
+    assert_eq!(earlier.list(None).await.unwrap(), Listing::default());
 }

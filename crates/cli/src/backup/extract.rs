@@ -2,6 +2,7 @@
 
 use super::{IdentityFlag, MomentFlags, Recovery};
 use crate::{failure::Failure, source::SourceFlags};
+use anyhow::anyhow;
 use clap::{Args, ValueEnum};
 use prost::Message as _;
 use std::{
@@ -79,8 +80,8 @@ impl Extract {
             .into
             .as_ref()
             .map(|into| self.source.options("--into", into));
-        let cluster = cluster.transpose().map_err(Failure::Arguments)?;
-        let mut keys = self.keys().map_err(Failure::Work)?;
+        let cluster = cluster.transpose().map_err(Failure::arguments)?;
+        let mut keys = self.keys().map_err(Failure::work)?;
         let puts = cluster.is_some() || self.to.is_none() && matches!(self.form, Form::Commands);
         if puts && !self.include_leased {
             skip_leased(&mut keys);
@@ -91,7 +92,7 @@ impl Extract {
             };
             let changed =
                 sternpost_migrate::put_back(&cluster, &keys, self.dry_run, &mut on_change);
-            let changed = changed.map_err(Failure::Work)?;
+            let changed = changed.map_err(Failure::work)?;
             return Ok(match self.dry_run {
                 true => format!("{changed} keys would change: pass --dry-run=false to apply\n"),
                 false => format!("{changed} keys changed\n"),
@@ -99,9 +100,9 @@ impl Extract {
         }
         let written = match &self.to {
             Some(directory) => write_files(directory, &self.prefix, &keys),
-            None => print(self.form, &keys, &mut io::stdout().lock()).map_err(|it| it.to_string()),
+            None => print(self.form, &keys, &mut io::stdout().lock()).map_err(anyhow::Error::from),
         };
-        written.map_err(Failure::Work)?;
+        written.map_err(Failure::work)?;
         eprintln!("extracted {} keys", keys.len());
         Ok(String::new())
     }
@@ -112,7 +113,7 @@ impl Extract {
     }
 
     /// The keys at the selected point in time, sorted.
-    fn keys(&self) -> Result<Vec<KeyValue>, String> {
+    fn keys(&self) -> anyhow::Result<Vec<KeyValue>> {
         let source = self.moment.open(self.url(), &self.identity)?;
         let mut recovery = Recovery::open(&source, self.moment.moment())?;
         let mut keys = BTreeMap::new();
@@ -140,8 +141,8 @@ fn apply(
     prefix: &[u8],
     row: &[u8],
     value: &[u8],
-) -> Result<(), String> {
-    let changed = KeyValue::decode(value).map_err(|error| error.to_string())?;
+) -> anyhow::Result<()> {
+    let changed = KeyValue::decode(value)?;
     // The row without a key only records that a restore has raised the revision.
     if changed.key.is_empty() || !changed.key.starts_with(prefix) {
         return Ok(());
@@ -219,8 +220,8 @@ fn printable(key: &[u8]) -> String {
 /// Writes each value to a file. The file name is the key without the prefix. All bytes except ASCII
 /// letters, digits, `-`, `_` and non-leading dots are percent-encoded. A long name is split
 /// into directories.
-fn write_files(directory: &Path, prefix: &str, keys: &[KeyValue]) -> Result<(), String> {
-    let path_error = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+fn write_files(directory: &Path, prefix: &str, keys: &[KeyValue]) -> anyhow::Result<()> {
+    let path_error = |path: &Path, error: io::Error| anyhow!("{}: {error}", path.display());
     fs::create_dir_all(directory).map_err(|error| path_error(directory, error))?;
     for kv in keys {
         let path = directory.join(split_long(&file_name(&kv.key[prefix.len()..])));
@@ -310,7 +311,9 @@ mod tests {
         let keys = [kv(b"/x/a", b"1"), kv(b"/x/a/b", b"2")];
         write_files(dir.path(), "/x/", &keys).unwrap();
         assert_eq!(fs::read(dir.path().join("a%2Fb")).unwrap(), b"2");
-        let again = write_files(dir.path(), "/x/", &keys).unwrap_err();
+        let again = write_files(dir.path(), "/x/", &keys)
+            .unwrap_err()
+            .to_string();
         assert!(again.contains("exists"), "{again}");
     }
 

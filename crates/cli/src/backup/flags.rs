@@ -44,7 +44,7 @@ impl MomentFlags {
     }
 
     /// Opens the backups at a URL.
-    pub fn open(&self, url: &str, identity: &IdentityFlag) -> Result<Backups, String> {
+    pub fn open(&self, url: &str, identity: &IdentityFlag) -> anyhow::Result<Backups> {
         Backups::open(
             &Location::parse(url)?,
             self.timeline.timeline,
@@ -79,7 +79,7 @@ pub struct IdentityFlag {
 
 impl IdentityFlag {
     /// Reads the secret keys from the `--identity` file.
-    pub fn keys(&self) -> Result<Keys, String> {
+    pub fn keys(&self) -> anyhow::Result<Keys> {
         let identities = self.identity.as_deref().map(Identities::read);
         Ok(Keys {
             recipients: None,
@@ -100,7 +100,11 @@ mod tests {
             [time("latest"), revision("latest")],
             [Ok(RestoreGoal::Latest); 2]
         );
-        assert!(time("2026-12-24 10:15").unwrap_err().contains("zone"));
+        assert!(
+            time("2026-12-24 10:15")
+                .unwrap_err()
+                .contains("zone")
+        );
     }
 
     #[test]
@@ -111,7 +115,7 @@ mod tests {
             let source = MomentFlags::default()
                 .open(url, &IdentityFlag::default())
                 .unwrap();
-            source.target(&source.scope, None).unwrap_err()
+            source.target(&source.scope, None).unwrap_err().to_string()
         };
         assert_eq!(error(&url), "there is no backup");
         let missing = error(&format!(

@@ -35,7 +35,7 @@ impl List {
             self.timeline.timeline,
             Keys::default(),
         );
-        let source = source.map_err(Failure::Work)?;
+        let source = source.map_err(Failure::work)?;
         let mut timelines: Vec<&Timeline> = source.timelines().filter(|it| it.has_data()).collect();
         timelines.sort_by_key(|it| it.lineage[0].began_unix_millis);
         if self.ranges {

@@ -17,6 +17,7 @@ use super::{
     progress::progress,
     source::SourceFlags,
 };
+use anyhow::anyhow;
 use chrono::{DateTime, SecondsFormat, Utc};
 use clap::{Args, Subcommand};
 use extract::Extract;
@@ -103,11 +104,11 @@ impl Save {
     fn run(&self, form: &str) -> Result<String, Failure> {
         let location = location(&self.url)?;
         let source = self.source.options("--endpoints", &self.endpoints);
-        let source = source.map_err(Failure::Arguments)?;
+        let source = source.map_err(Failure::arguments)?;
         let recipients = Recipients::parse(&self.recipients);
         let recipients =
             recipients.map_err(|error| Failure::Arguments(format!("--recipients: {error}")))?;
-        let saved = save(&location, recipients, &source).map_err(Failure::Work)?;
+        let saved = save(&location, recipients, &source).map_err(Failure::work)?;
         print::rows(form, &[fields(&saved)])
     }
 }
@@ -116,7 +117,7 @@ fn save(
     location: &Location,
     recipients: Option<Recipients>,
     source: &SourceOptions,
-) -> Result<Saved, String> {
+) -> anyhow::Result<Saved> {
     // A backup contains all values, so only its owner may read it.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let runtime = runtime()?;
@@ -140,7 +141,7 @@ fn save(
         }
         received.reach(bytes);
     })?;
-    let bytes = std::fs::metadata(&path).map_err(|error| error.to_string())?;
+    let bytes = std::fs::metadata(&path)?;
     let mut description = Description::of(&file, bytes.len(), cluster, taken_at)?;
     let mut name = Name::full(description.revision, taken_at.timestamp());
     let catalog = runtime.block_on(Catalog::load_around(
@@ -191,14 +192,14 @@ fn location(url: &str) -> Result<Location, Failure> {
 }
 
 /// A temporary directory for a downloaded snapshot. It is deleted on drop.
-fn scratch() -> Result<TempDir, String> {
-    tempfile::tempdir().map_err(|error| format!("temporary directory: {error}"))
+fn scratch() -> anyhow::Result<TempDir> {
+    tempfile::tempdir().map_err(|error| anyhow!("temporary directory: {error}"))
 }
 
-pub fn runtime() -> Result<Runtime, String> {
+pub fn runtime() -> anyhow::Result<Runtime> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();
-    runtime.map_err(|error| format!("can't start a runtime: {error}"))
+    runtime.map_err(|error| anyhow!("can't start a runtime: {error}"))
 }
 
 fn taken_at(backup: &Saved) -> String {

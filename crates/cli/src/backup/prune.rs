@@ -2,6 +2,7 @@
 
 use super::{Backups, TimelineFlag, location};
 use crate::failure::Failure;
+use anyhow::bail;
 use chrono::Utc;
 use clap::Args;
 use std::time::Duration;
@@ -50,12 +51,12 @@ impl Prune {
         );
         source
             .and_then(|source| source.runtime.block_on(self.prune(&source)))
-            .map_err(Failure::Work)
+            .map_err(Failure::work)
     }
 
-    async fn prune(&self, source: &Backups) -> Result<String, String> {
+    async fn prune(&self, source: &Backups) -> anyhow::Result<String> {
         if source.scope.backup.is_some() {
-            return Err("a single backup can't be pruned: remove its name from the URL".to_owned());
+            bail!("a single backup can't be pruned: remove its name from the URL");
         }
         if source.scope.timeline.is_some() && source.timelines().next().is_none() {
             return Err(source.scope.not_found());
@@ -89,7 +90,7 @@ impl Prune {
 }
 
 /// Fails if the newest backup is damaged, because an older one may then be the only intact one.
-async fn check_newest(source: &Backups, timeline: &Timeline) -> Result<(), String> {
+async fn check_newest(source: &Backups, timeline: &Timeline) -> anyhow::Result<()> {
     if let Some(Full {
         backup,
         description,
@@ -99,9 +100,7 @@ async fn check_newest(source: &Backups, timeline: &Timeline) -> Result<(), Strin
             .has_sha256(backup, &description.sha256)
             .await?
     {
-        return Err(format!(
-            "{backup} is damaged: delete it or save a new backup, then prune again"
-        ));
+        bail!("{backup} is damaged: delete it or save a new backup, then prune again");
     }
     Ok(())
 }

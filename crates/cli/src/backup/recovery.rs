@@ -2,6 +2,7 @@
 
 use super::{Backups, taken_at};
 use crate::progress::progress;
+use anyhow::{anyhow, bail};
 use futures_util::StreamExt as _;
 use std::{env, path::Path, pin::pin};
 use sternpost_backup::{
@@ -15,7 +16,7 @@ use sternpost_storage::{HashKv, Importer, StatePoint};
 /// The number of rows that are hashed in one step.
 const HASH_STEP_ROWS: usize = 4096;
 
-type Visit<'v, A, B> = dyn FnMut(&A, &B) -> Result<(), String> + 'v;
+type Visit<'v, A, B> = dyn FnMut(&A, &B) -> anyhow::Result<()> + 'v;
 
 /// A downloaded full backup, and the way from it to the target.
 pub struct Recovery<'a> {
@@ -35,7 +36,7 @@ pub struct Recovery<'a> {
 
 impl<'a> Recovery<'a> {
     /// Finds the state at a moment, and downloads the full backup for it.
-    pub fn open(source: &'a Backups, moment: Option<RestoreGoal>) -> Result<Self, String> {
+    pub fn open(source: &'a Backups, moment: Option<RestoreGoal>) -> anyhow::Result<Self> {
         let Target { timeline, goal, .. } = source.target(&source.scope, moment)?;
         Self::of(
             source,
@@ -51,7 +52,7 @@ impl<'a> Recovery<'a> {
         mut timeline: Timeline,
         goal: Goal,
         moment: RestoreGoal,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         // The first reason, other than damage, why a backup could not be used.
         let mut obstacle = None;
         loop {
@@ -82,12 +83,12 @@ impl<'a> Recovery<'a> {
                     });
                 }
                 Err(error) if matches!(error, FetchError::Local(_)) || full.name.is_legacy() => {
-                    return Err(format!("{full}: {error}"));
+                    bail!("{full}: {error}");
                 }
                 Err(error) => {
                     eprintln!("warning: {full}: {error}");
                     if matches!(error, FetchError::Inaccessible(_)) {
-                        obstacle.get_or_insert_with(|| format!("{full}: {error}"));
+                        obstacle.get_or_insert_with(|| anyhow!("{full}: {error}"));
                     }
                 }
             }
@@ -96,21 +97,19 @@ impl<'a> Recovery<'a> {
     }
 
     /// Builds the target state in an empty store.
-    pub fn restore(&mut self, store: &mut Importer) -> Result<Compactions, String> {
+    pub fn restore(&mut self, store: &mut Importer) -> anyhow::Result<Compactions> {
         let mut imported = progress("restoring", self.file.bytes());
         snapshot::import_without_alarms(&self.file, store, &mut |bytes| {
             imported.add(bytes as u64)
         })?;
         let compactions = Compactions::of(&self.file)?;
         let checked = self.description.check(hash_kv(store, compactions)?);
-        checked.map_err(|error| format!("{} is damaged: {error}", self.full))?;
+        checked.map_err(|error| anyhow!("{} is damaged: {error}", self.full))?;
         let mut replay = Replay::new(compactions);
         match &self.goal {
             &Goal::Index(index) => {
                 self.each_increment(index, &mut |entries| {
-                    replay
-                        .apply(entries, store)
-                        .map_err(|fault| fault.to_string())
+                    replay.apply(entries, store).map_err(anyhow::Error::from)
                 })?;
                 let name = format!("{}:{}", self.timeline.id, self.reached.digest);
                 store.reset_digest(name.as_bytes());
@@ -129,11 +128,11 @@ impl<'a> Recovery<'a> {
             Cause::Restored,
         ));
         eprintln!("writing the store");
-        replay.finish(store).map_err(|fault| fault.to_string())
+        replay.finish(store).map_err(anyhow::Error::from)
     }
 
     /// Calls `visit` on the rows of etcd's bucket `key`, up to the target.
-    pub fn each_row(&mut self, visit: &mut Visit<'_, [u8], [u8]>) -> Result<(), String> {
+    pub fn each_row(&mut self, visit: &mut Visit<'_, [u8], [u8]>) -> anyhow::Result<()> {
         self.file.each(b"key", visit)?;
         match &self.goal {
             &Goal::Index(index) => self.each_increment(index, &mut |entries| {
@@ -174,8 +173,8 @@ impl<'a> Recovery<'a> {
     fn each_increment(
         &mut self,
         index: u64,
-        visit: &mut dyn FnMut(&Entries) -> Result<(), String>,
-    ) -> Result<(), String> {
+        visit: &mut dyn FnMut(&Entries) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let Backups {
             runtime,
             repository,
@@ -183,10 +182,11 @@ impl<'a> Recovery<'a> {
         } = self.source;
         while self.reached.index < index {
             if self.timeline.reach(self.reached.index, index) < index {
-                return Err(format!(
+                bail!(
                     "the archive has a gap after revision {}: choose a restorable state\n{}",
-                    self.reached.revision, self.timeline
-                ));
+                    self.reached.revision,
+                    self.timeline
+                );
             }
             let files: Vec<Backup> = self
                 .timeline
@@ -207,7 +207,7 @@ impl<'a> Recovery<'a> {
                 if let Err(error) = &increment
                     && runtime.block_on(repository.is_intact(file))?
                 {
-                    return Err(format!("{file}: {error}"));
+                    bail!("{file}: {error}");
                 }
                 let entries = match increment
                     .and_then(|it| Entries::new(file.name, it)?.between(self.reached, index))
@@ -226,7 +226,7 @@ impl<'a> Recovery<'a> {
             }
         }
         match self.moment {
-            RestoreGoal::Revision(revision) if revision != self.reached.revision => Err(format!(
+            RestoreGoal::Revision(revision) if revision != self.reached.revision => Err(anyhow!(
                 "revision {revision} is not archived\n{}",
                 self.timeline
             )),
@@ -238,7 +238,7 @@ impl<'a> Recovery<'a> {
         &mut self,
         files: Vec<Backup>,
         visit: &mut Visit<'_, Increment, legacy::RevisionRange>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let Backups {
             runtime,
             repository,
@@ -258,7 +258,7 @@ impl<'a> Recovery<'a> {
             .iter()
             .zip(std::iter::from_fn(|| runtime.block_on(downloads.next())))
         {
-            let increment = increment.map_err(|error| format!("{file}: {error}"))?;
+            let increment = increment.map_err(|error| anyhow!("{file}: {error}"))?;
             progress.add(file.bytes);
             if let Some(part) = position.advance(&increment) {
                 visit(&increment, &part)?;
@@ -275,8 +275,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-fn no_backup(timeline: &Timeline, moment: RestoreGoal) -> String {
-    format!("no intact backup leads to {moment}: choose a restorable state\n{timeline}")
+fn no_backup(timeline: &Timeline, moment: RestoreGoal) -> anyhow::Error {
+    anyhow!("no intact backup leads to {moment}: choose a restorable state\n{timeline}")
 }
 
 /// Downloads a snapshot to a file that is deleted when it is closed.
@@ -289,41 +289,37 @@ fn download(source: &Backups, full: &Backup) -> Result<(File, Description), Fetc
     } = source;
     let description = runtime
         .block_on(repository.describe(full))
-        .map_err(FetchError::Inaccessible)?
+        .map_err(|error| FetchError::Inaccessible(error.to_string()))?
         .ok_or_else(|| FetchError::Damaged("its metadata file is damaged".to_owned()))?;
     let scratch =
         tempfile::tempdir().map_err(|error| FetchError::local(&env::temp_dir(), &error))?;
     let path = scratch.path().join("snapshot");
     let mut received = progress("downloading", full.bytes);
     runtime.block_on(repository.fetch(full, &path, &mut |bytes| received.reach(bytes)))?;
-    let file = open_checked(&path, full).map_err(FetchError::Damaged)?;
+    let file = open_checked(&path, full).map_err(|error| FetchError::Damaged(error.to_string()))?;
     Ok((file, description))
 }
 
 /// Opens a downloaded snapshot, and checks its SHA-256 and its origin.
-fn open_checked(path: &Path, full: &Backup) -> Result<File, String> {
+fn open_checked(path: &Path, full: &Backup) -> anyhow::Result<File> {
     eprintln!("checking the SHA-256");
     let file = File::open(path)?;
     file.check()?;
     let point = snapshot::origin(&file)?.map(|origin| origin.point);
     match full.name.is_legacy() || point == Some(full.name.point()) {
         true => Ok(file),
-        false => Err("damaged: its content doesn't match its name".to_owned()),
+        false => Err(anyhow!("damaged: its content doesn't match its name")),
     }
 }
 
 /// Computes the HashKV of a store that is being built. Unlike hashing the snapshot file, this
 /// needs no memory for each key.
-pub fn hash_kv(store: &mut Importer, compactions: Compactions) -> Result<HashKv, String> {
+pub fn hash_kv(store: &mut Importer, compactions: Compactions) -> anyhow::Result<HashKv> {
     eprintln!("checking the HashKV");
     let view = store.view((compactions.finished, compactions.scheduled));
-    let task = view.map_err(|fault| fault.to_string())?.hash_kv(0);
-    let mut task = task.map_err(|error| error.to_string())?;
+    let mut task = view?.hash_kv(0)?;
     loop {
-        if let Some(hash) = task
-            .step(HASH_STEP_ROWS)
-            .map_err(|fault| fault.to_string())?
-        {
+        if let Some(hash) = task.step(HASH_STEP_ROWS)? {
             return Ok(hash);
         }
     }

@@ -14,7 +14,7 @@ pub struct Backups {
 
 impl Backups {
     /// Lists a location. The URL may end in a cluster ID, or in the name of a backup.
-    pub fn open(url: &Location, timeline: Option<u64>, keys: Keys) -> Result<Self, String> {
+    pub fn open(url: &Location, timeline: Option<u64>, keys: Keys) -> anyhow::Result<Self> {
         let runtime = runtime()?;
         let (location, scope) = runtime.block_on(Scope::split(url))?;
         let repository = runtime
@@ -39,7 +39,7 @@ impl Backups {
     }
 
     /// Finds the state to restore, and prints the warnings about it.
-    pub fn target(&self, scope: &Scope, moment: Option<RestoreGoal>) -> Result<Target, String> {
+    pub fn target(&self, scope: &Scope, moment: Option<RestoreGoal>) -> anyhow::Result<Target> {
         let target =
             self.runtime
                 .block_on(Target::find(&self.repository, &self.catalog, scope, moment))?;

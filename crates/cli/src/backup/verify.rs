@@ -2,6 +2,7 @@
 
 use super::{Backups, IdentityFlag, Recovery, TimelineFlag, location, recovery::hash_kv, scratch};
 use crate::{failure::Failure, print::length};
+use anyhow::anyhow;
 use clap::Args;
 use sternpost_backup::{Description, Goal, RestoreGoal, Scope, Target, Timeline};
 use sternpost_storage::{Importer, StorageOptions};
@@ -37,16 +38,16 @@ impl Verify {
             .and_then(|keys| Backups::open(&url, self.timeline.timeline, keys));
         source
             .and_then(|source| self.verify(source))
-            .map_err(Failure::Work)
+            .map_err(Failure::work)
     }
 
-    fn verify(&self, mut source: Backups) -> Result<String, String> {
+    fn verify(&self, mut source: Backups) -> anyhow::Result<String> {
         if let Some(text) = &self.backup {
             let named = text
                 .split_once('/')
                 .and_then(|(cluster, name)| Some((cluster, name.parse().ok()?)));
             let (cluster, name) = named
-                .ok_or_else(|| format!("there is no backup {text:?}: `backup list` shows them"))?;
+                .ok_or_else(|| anyhow!("there is no backup {text:?}: `backup list` shows them"))?;
             (source.scope.cluster, source.scope.backup) = (Some(cluster.to_owned()), Some(name));
         }
         if source.scope.backup.is_some() {
@@ -62,7 +63,7 @@ impl Verify {
     }
 }
 
-fn verify_timeline(source: &Backups, timeline: &Timeline) -> Result<String, String> {
+fn verify_timeline(source: &Backups, timeline: &Timeline) -> anyhow::Result<String> {
     let scope = Scope {
         timeline: Some(timeline.id),
         ..source.scope.clone()
@@ -85,7 +86,7 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> Result<String, Stri
             RestoreGoal::Point(timeline.point(index)),
         );
         let recovery =
-            recovery.map_err(|error| format!("{} can't be restored: {error}", full.backup))?;
+            recovery.map_err(|error| anyhow!("{} can't be restored: {error}", full.backup))?;
         report += &replay(
             recovery,
             next.filter(|_| index == end).map(|next| &next.description),
@@ -102,10 +103,9 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> Result<String, Stri
 }
 
 /// Restores into a temporary store. The result must match `next`, the backup of the same state.
-fn replay(mut recovery: Recovery<'_>, next: Option<&Description>) -> Result<String, String> {
+fn replay(mut recovery: Recovery<'_>, next: Option<&Description>) -> anyhow::Result<String> {
     let dir = scratch()?;
-    let mut store = Importer::create(&StorageOptions::for_import(dir.path()))
-        .map_err(|fault| fault.to_string())?;
+    let mut store = Importer::create(&StorageOptions::for_import(dir.path()))?;
     let compactions = recovery.restore(&mut store)?;
     let Recovery {
         full, description, ..
@@ -113,7 +113,7 @@ fn replay(mut recovery: Recovery<'_>, next: Option<&Description>) -> Result<Stri
     if let Some(next) = next {
         let checked = next.check(hash_kv(&mut store, compactions)?);
         checked.map_err(|error| {
-            format!("the archive after {full} doesn't lead to the next backup: {error}")
+            anyhow!("the archive after {full} doesn't lead to the next backup: {error}")
         })?;
     }
     Ok(format!(

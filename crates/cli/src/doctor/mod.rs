@@ -22,6 +22,7 @@ use std::{
 };
 use sternpost_datadir::bootstrap::StoppedMember;
 use sternpost_inspect::doctor::{critical, disk_space};
+use sternpost_raft::OpenError;
 use survey::Survey;
 
 /// Checks a Sternpost or etcd cluster, or the data of a stopped member, and says what to do about each problem
@@ -63,7 +64,7 @@ impl Doctor {
             Some(dir) => self.stopped(dir),
             None => runtime().and_then(|it| it.block_on(waiting("checking", self.running()))),
         };
-        let mut diagnosis = diagnosis.map_err(Failure::Work)?;
+        let mut diagnosis = diagnosis.map_err(Failure::work)?;
         diagnosis
             .findings
             .sort_by_key(|it| (it.severity.clone(), it.check.clone(), it.subject.clone()));
@@ -95,7 +96,7 @@ impl Doctor {
         }
     }
 
-    async fn running(&self) -> Result<Diagnosis, String> {
+    async fn running(&self) -> anyhow::Result<Diagnosis> {
         let cluster = self.connection.open()?;
         let mut survey = Survey::new(&cluster, self.bundle.is_some());
         survey.ask_endpoints().await;
@@ -111,14 +112,19 @@ impl Doctor {
         Ok(diagnosis)
     }
 
-    fn stopped(&self, dir: &Path) -> Result<Diagnosis, String> {
+    fn stopped(&self, dir: &Path) -> anyhow::Result<Diagnosis> {
         let stopped = StoppedMember::open(dir, self.wal_dir.as_deref())?;
         let name = dir.display().to_string();
         let mut findings =
             Vec::from_iter(disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.wal)));
         match check::read_all(&stopped) {
-            Err(error) if error.contains("--wal-dir") => return Err(error),
-            Err(error) => findings.push(critical("damaged-data", &name, &error, check::ADVICE)),
+            Err(error @ OpenError::LogNotFound(_)) => return Err(error.into()),
+            Err(error) => findings.push(critical(
+                "damaged-data",
+                &name,
+                &error.to_string(),
+                check::ADVICE,
+            )),
             Ok(_) => {}
         }
         if sternpost_raft::is_older_copy(&dir.join("member")) {

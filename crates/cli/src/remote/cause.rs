@@ -3,13 +3,16 @@
 use super::dial::Dialer;
 use std::{error::Error, fmt, io, iter::successors};
 use sternpost_inspect::escape;
+use sternpost_tls::HandshakeError;
 use tonic::{Code, Status};
 
 const NO_TLS: &str = "the server doesn't seem to use TLS: begin the endpoint with http://";
+const HANDSHAKE_FAILED: &str =
+    "the TLS handshake failed: if the server has no TLS, begin the endpoint with http://";
 const CLIENT_CERTIFICATE: &str =
     "the server requires a client certificate that it trusts: check --cert and --key";
 /// Explanations, by a phrase in the error of a connection. The first match applies.
-const CONNECTION_ERRORS: [(&str, &str); 9] = [
+const CONNECTION_ERRORS: [(&str, &str); 8] = [
     (
         "Connection refused",
         "no server listens there: start the member, or correct --endpoints",
@@ -29,10 +32,6 @@ const CONNECTION_ERRORS: [(&str, &str); 9] = [
     ("fatal alert", CLIENT_CERTIFICATE),
     ("corrupt message", NO_TLS),
     ("handshake eof", NO_TLS),
-    (
-        "TLS with",
-        "the TLS handshake failed: if the server has no TLS, begin the endpoint with http://",
-    ),
     (
         "invalid HTTP",
         "the server is neither etcd nor Sternpost: correct --endpoints",
@@ -126,6 +125,9 @@ pub async fn of_connection(dialer: &Dialer, url: &str, seen: &str) -> RemoteErro
             let matches = |phrase: &str| text.contains(phrase) || seen.contains(phrase);
             match CONNECTION_ERRORS.iter().find(|(phrase, _)| matches(phrase)) {
                 Some((_, cause)) => format!("{cause} ({text})"),
+                None if HandshakeError::find(&error).is_some() => {
+                    format!("{HANDSHAKE_FAILED} ({text})")
+                }
                 // With TLS 1.3, the server refuses a client after the handshake, and the alert can
                 // get lost in the reset of the connection.
                 None if error.kind() == io::ErrorKind::Other && url.starts_with("https") => {

@@ -1,6 +1,7 @@
 //! The settings that all connections of a command share.
 
 use super::{Endpoint, RemoteError, dial::Dialer};
+use anyhow::anyhow;
 use std::{sync::Arc, time::Duration};
 use sternpost_migrate::Login;
 use sternpost_raft::peer::GrpcTransport;
@@ -37,7 +38,7 @@ impl Endpoints<'_> {
     pub async fn ask<T>(
         &self,
         request: impl AsyncFn(&Endpoint<'_>) -> Result<T, RemoteError>,
-    ) -> Result<T, String> {
+    ) -> anyhow::Result<T> {
         let mut errors = Vec::<(&str, String)>::new();
         for endpoint in &self.0 {
             let error = match request(endpoint).await {
@@ -51,6 +52,7 @@ impl Endpoints<'_> {
                 errors.push((endpoint.url, error));
             }
         }
-        Err(Vec::from_iter(errors.iter().map(|(url, error)| format!("{url}: {error}"))).join("; "))
+        let lines = errors.iter().map(|(url, error)| format!("{url}: {error}"));
+        Err(anyhow!(Vec::from_iter(lines).join("; ")))
     }
 }

@@ -6,7 +6,7 @@ use hyper::{Request, Response, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
 use std::{io, time::Duration};
 use sternpost_raft::peer::{Connection, Dial};
-use sternpost_tls::{ClientFiles, TlsDialer};
+use sternpost_tls::{ClientFiles, HandshakeError, TlsDialer};
 use tokio::{net::UnixStream, time::timeout};
 
 /// etcd's metrics take less than 1 MiB.
@@ -25,7 +25,7 @@ impl Dialer {
         files: &ClientFiles,
         server_name: Option<&str>,
         timeout: Duration,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let tls = || {
             TlsDialer::of_client(files.clone()).map(|tls| match server_name {
                 Some(name) => tls.for_name(name.to_owned()),
@@ -77,7 +77,7 @@ impl Dialer {
         };
         match self.connect(&tls, &format!("https://{authority}")).await {
             Ok(_) => true,
-            Err(error) => error.to_string().contains("alert"),
+            Err(error) => HandshakeError::find(&error).is_some_and(HandshakeError::is_alert),
         }
     }
 

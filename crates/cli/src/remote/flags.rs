@@ -2,6 +2,7 @@
 
 use super::{cluster::RemoteCluster, dial::Dialer};
 use crate::source::{SourceFlags, boolean, given, parsed, urls};
+use anyhow::anyhow;
 use clap::Args;
 use std::{sync::Arc, time::Duration};
 use sternpost_config::parse_duration;
@@ -70,7 +71,7 @@ pub struct ClusterFlags {
 
 impl ClusterFlags {
     /// Reads the variables and the TLS files. Doesn't connect yet.
-    pub fn open(&self) -> Result<RemoteCluster, String> {
+    pub fn open(&self) -> anyhow::Result<RemoteCluster> {
         let time = |flag, variable: &str, default| {
             let time = parsed(flag, variable, parse_duration);
             time.map(|time| time.filter(|it| !it.is_zero()).unwrap_or(default))
@@ -113,11 +114,11 @@ impl ClusterFlags {
     }
 
     /// Whether keys are printed as hex.
-    pub fn is_hex(&self) -> Result<bool, String> {
+    pub fn is_hex(&self) -> anyhow::Result<bool> {
         Ok(parsed(self.hex, "ETCDCTL_HEX", boolean)? == Some(true))
     }
 
-    fn urls(&self, is_tls: bool) -> Result<Vec<String>, String> {
+    fn urls(&self, is_tls: bool) -> anyhow::Result<Vec<String>> {
         let flags = (!self.endpoints.is_empty()).then(|| self.endpoints.join(","));
         let endpoints = given(&flags, "ETCDCTL_ENDPOINTS");
         let mut all = Vec::new();
@@ -131,7 +132,7 @@ impl ClusterFlags {
     }
 
     /// Returns the URLs, and the name that their certificates must be valid for.
-    fn discover(&self, domain: String) -> Result<(Vec<String>, Option<String>), String> {
+    fn discover(&self, domain: String) -> anyhow::Result<(Vec<String>, Option<String>)> {
         let suffix = given(&self.discovery_srv_name, "ETCDCTL_DISCOVERY_SRV_NAME");
         let mut urls = client_urls(&domain, &suffix.unwrap_or_default())?;
         if parsed(
@@ -144,7 +145,7 @@ impl ClusterFlags {
         }
         urls.retain(|url| url.starts_with("https://"));
         match urls.is_empty() {
-            true => Err(format!(
+            true => Err(anyhow!(
                 "--insecure-discovery=false: {domain} has no _etcd-client-ssl records"
             )),
             false => Ok((urls, Some(domain))),

@@ -9,6 +9,7 @@ use crate::{
     progress::waiting,
     remote::{ClusterFlags, Endpoint, RemoteError},
 };
+use anyhow::anyhow;
 use clap::Args;
 use serde_json::{Value, json};
 use sternpost_inspect::{escape, merge_clients, parent};
@@ -58,7 +59,7 @@ pub struct Usage {
 impl Usage {
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         print::check(form)?;
-        let show: ShowKey = match self.cluster.is_hex().map_err(Failure::Work)? {
+        let show: ShowKey = match self.cluster.is_hex().map_err(Failure::work)? {
             true => hex,
             false => escape,
         };
@@ -68,7 +69,7 @@ impl Usage {
         }
         let usage =
             runtime().and_then(|it| it.block_on(waiting("counting keys", self.fetch(&root))));
-        let usage = usage.map_err(Failure::Work)?;
+        let usage = usage.map_err(Failure::work)?;
         let Some(root) = usage.prefixes.iter().find(|it| it.prefix == root) else {
             return Err(Failure::Work(format!(
                 "{root:?} has no keys, or is too small or too deep to be counted separately"
@@ -83,7 +84,7 @@ impl Usage {
     }
 
     /// Asks the endpoints in turn, until one answers. For the clients, asks all of them.
-    async fn fetch(&self, root: &str) -> Result<UsageResponse, String> {
+    async fn fetch(&self, root: &str) -> anyhow::Result<UsageResponse> {
         let cluster = self.cluster.open()?;
         let recount = !self.cached && !self.clients;
         let (mut errors, mut answers) = (Vec::new(), Vec::<UsageResponse>::new());
@@ -118,7 +119,7 @@ impl Usage {
         let first = answers
             .into_iter()
             .next()
-            .ok_or_else(|| errors.join("; "))?;
+            .ok_or_else(|| anyhow!(errors.join("; ")))?;
         for error in errors {
             eprintln!("The clients of a member are missing: {error}");
         }

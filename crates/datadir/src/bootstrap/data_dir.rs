@@ -14,6 +14,7 @@ use super::{
     etcd,
 };
 use crate::takeover::ModeFile;
+use anyhow::bail;
 use std::{fs::File, path::PathBuf};
 use sternpost_config::Config;
 use sternpost_raft::{Stores, wal::Contents};
@@ -41,13 +42,13 @@ pub struct DataDir {
 
 impl DataDir {
     /// Locks the directory, creates what is missing, and takes over etcd's data if there is any.
-    pub fn open(config: &Config) -> Result<Self, String> {
+    pub fn open(config: &Config) -> anyhow::Result<Self> {
         let member = config.data_dir.join("member");
         if config.data_dir.join(RESTORING).exists() {
-            return Err(format!(
+            bail!(
                 "a restore into {} has not finished: wait for it, or run it again if it was interrupted",
                 config.data_dir.display()
-            ));
+            );
         }
         make_dir(&config.data_dir)?;
         make_dir(&member)?;
@@ -70,11 +71,11 @@ impl DataDir {
             );
         }
         if has_store(&newest) && !found.has_log {
-            return Err(format!(
+            bail!(
                 "{} contains a store, but {} contains no raft log: was --wal-dir changed?",
                 newest.display(),
                 wal.display()
-            ));
+            );
         }
         make_dir(&wal)?;
         make_dir(&newest)?;
@@ -154,6 +155,7 @@ mod tests {
         assert!(
             DataDir::open(&config)
                 .unwrap_err()
+                .to_string()
                 .contains("is in use by another process")
         );
         fs::write(first.wal.join(SEGMENT), "").unwrap();
@@ -178,7 +180,7 @@ mod tests {
         assert!(again.initialized && !again.state.exists());
         fs::remove_file(again.wal.join(SEGMENT)).unwrap();
         drop(again);
-        let refused = DataDir::open(&config).unwrap_err();
+        let refused = DataDir::open(&config).unwrap_err().to_string();
         assert!(
             refused.contains("state.2 contains a store, but"),
             "{refused}"
@@ -191,7 +193,7 @@ mod tests {
         let config = config(dir.path());
         let member = config.data_dir.join("member");
         let refused = |why: &str| {
-            let refused = DataDir::open(&config).unwrap_err();
+            let refused = DataDir::open(&config).unwrap_err().to_string();
             assert!(refused.contains(why), "{refused}");
             assert!(!member.join("state").exists() && !member.join("takeover").exists());
         };
@@ -220,6 +222,7 @@ mod tests {
         assert!(
             DataDir::open(&config)
                 .unwrap_err()
+                .to_string()
                 .contains("was --wal-dir changed?")
         );
     }

@@ -1,5 +1,6 @@
 //! Creates, locks and inspects the member's directories, and denies other users access to them.
 
+use anyhow::anyhow;
 use std::{
     fs::{self, DirBuilder, File, Permissions, TryLockError},
     io,
@@ -24,14 +25,14 @@ pub(super) fn has_store(dir: &Path) -> bool {
     })
 }
 
-pub(super) fn path_error(path: &Path, error: &io::Error) -> String {
-    format!("{}: {error}", path.display())
+pub(super) fn path_error(path: &Path, error: &io::Error) -> anyhow::Error {
+    anyhow!("{}: {error}", path.display())
 }
 
 /// Creates a directory with mode 0700. An existing directory keeps its mode, because it may be a
 /// volume or belong to the operator. If that mode is not 0700, a warning is logged. In either case,
 /// the member's files in the directory are made private.
-pub(super) fn make_dir(dir: &Path) -> Result<(), String> {
+pub(super) fn make_dir(dir: &Path) -> anyhow::Result<()> {
     DirBuilder::new()
         .recursive(true)
         .mode(PRIVATE)
@@ -112,7 +113,7 @@ fn is_etcd_file(name: &str) -> bool {
 ///
 /// The umask is necessary because RocksDB has no option for file modes. Socket files and the files
 /// of `--log-outputs` are created before this call, so they follow the operator's umask.
-pub(super) fn lock(member: &Path) -> Result<File, String> {
+pub(super) fn lock(member: &Path) -> anyhow::Result<File> {
     // All threads share the umask. Those that already run create only private files.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(SHARED));
     let path = member.join(LOCK);
@@ -125,7 +126,7 @@ pub(super) fn lock(member: &Path) -> Result<File, String> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
-            Err(format!("{} is in use by another process", member.display()))
+            Err(anyhow!("{} is in use by another process", member.display()))
         }
         Err(TryLockError::Error(error)) => Err(path_error(&path, &error)),
     }

@@ -14,6 +14,7 @@ use crate::takeover::{
     self, Divergence, EtcdMember, ModeFile, ReplacedLog, StoredMode, TakeoverNote, Target,
     WrittenEntries, etcd_database, lockout, placeholder,
 };
+use anyhow::{anyhow, bail};
 use std::{
     fs::{File, TryLockError},
     path::Path,
@@ -37,7 +38,7 @@ pub(super) fn take_over(
     config: &Config,
     member: &Path,
     wal: &Path,
-) -> Result<Option<EtcdLock>, String> {
+) -> anyhow::Result<Option<EtcdLock>> {
     let pending = PendingTakeover::of(member, wal);
     pending.install()?;
     let stores = Stores::new(member.join("state"));
@@ -78,20 +79,23 @@ pub(super) fn take_over(
     };
     let mode = ModeFile::of(member, wal);
     if is_done && mode.read()? == Some(StoredMode::Mixed) {
-        return Err(format!(
+        bail!(
             "etcd has run on its old files in {} after this member had taken part in the cluster: {REPLACE}",
             member.display()
-        ));
+        );
     }
     let built = build(config, &source, &pending, replaced, &mode);
     if built.is_err() {
         // Remove the files of the failed attempt. If the removal fails, the next start cleans up.
         let _ = pending.remove();
     }
-    let why = |why: String| {
-        format!("the takeover of etcd's data has failed, and nothing was changed: {why}")
-    };
-    built.map_err(why)?;
+    built.map_err(|why| {
+        // `context` keeps the type of the error, which `VacantDir` needs. Only the outermost text
+        // is printed, so that text repeats the cause.
+        let text =
+            format!("the takeover of etcd's data has failed, and nothing was changed: {why}");
+        why.context(text)
+    })?;
     pending.install()?;
     tracing::info!(
         database = %database.display(),
@@ -103,27 +107,27 @@ pub(super) fn take_over(
 
 /// Lets etcd start again on its old files in the data directory of a stopped member. `wal_dir` is
 /// the log directory, if the server uses `--wal-dir`. Returns whether etcd was locked out.
-pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Result<bool, String> {
+pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<bool> {
     let member = data_dir.join("member");
     let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
     if ModeFile::of(&member, &wal).has_been_mixed()? {
-        return Err(format!(
+        bail!(
             "this member has taken part in a cluster with etcd members, and etcd's old files lack its votes and entries: to go back to etcd, restore a snapshot, or, while mixed mode lasts, {REPLACE}"
-        ));
+        );
     }
     let log = takeover::log_files(&wal).map_err(|error| path_error(&wal, &error))?;
     if log.is_empty() {
-        return Err(format!(
+        bail!(
             "{} contains no raft log of etcd: check --data-dir and --wal-dir",
             wal.display()
-        ));
+        );
     }
     let is_set_aside = placeholder::has_set_aside(&member) && etcd_database(&member).is_none();
     if !is_set_aside && !log.iter().any(|file| lockout::is_locked(file)) {
         return Ok(false);
     }
     let _stopped =
-        directory::lock(&member).map_err(|error| format!("{error}: stop the member first"))?;
+        directory::lock(&member).map_err(|error| anyhow!("{error}: stop the member first"))?;
     placeholder::remove(&member).map_err(|error| path_error(&member, &error))?;
     lockout::unlock(&wal).map_err(|error| path_error(&wal, &error))?;
     Ok(true)
@@ -131,10 +135,10 @@ pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Result<bool, Stri
 
 /// Fails if there is an etcd log but no database. Such data is incomplete, and must not be mistaken
 /// for an empty directory.
-fn check_no_log(source: &EtcdMember) -> Result<(), String> {
+fn check_no_log(source: &EtcdMember) -> anyhow::Result<()> {
     let log = takeover::log_files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     match log.first() {
-        Some(file) => Err(format!(
+        Some(file) => Err(anyhow!(
             "{} belongs to an etcd raft log, but its database {} is missing: restore it, or use another --data-dir",
             file.display(),
             source.snap.join("db").display()
@@ -146,24 +150,24 @@ fn check_no_log(source: &EtcdMember) -> Result<(), String> {
 /// Refuses a first takeover if etcd's log is missing or locked, or if there is a Sternpost log
 /// without its store. Such a log is allowed if `has_begun` is set, which means that an earlier
 /// takeover was interrupted and may have left the log behind.
-fn check_first(source: &EtcdMember, state: &Path, has_begun: bool) -> Result<(), String> {
+fn check_first(source: &EtcdMember, state: &Path, has_begun: bool) -> anyhow::Result<()> {
     let wal = &source.wal;
     let log = takeover::log_files(wal).map_err(|error| path_error(wal, &error))?;
     if log.is_empty() {
-        return Err(format!(
+        bail!(
             "{} is an etcd database, but {} contains no raft log for it: was --wal-dir changed?",
             source.snap.join("db").display(),
             wal.display()
-        ));
+        );
     }
     let found = Contents::of(wal).map_err(|error| path_error(wal, &error))?;
     if found.has_log && !has_begun {
-        return Err(format!(
+        bail!(
             "{} contains a raft log, but its store {} is missing, and the etcd data next to it is older. Restore the store, or \
              remove this member from its cluster and add it again with an empty data directory",
             wal.display(),
             state.display()
-        ));
+        );
     }
     if log.iter().any(|file| lockout::is_locked(file)) {
         return Err(outdated_error(state));
@@ -172,8 +176,8 @@ fn check_first(source: &EtcdMember, state: &Path, has_begun: bool) -> Result<(),
 }
 
 /// The error for a member that has lost its store after it locked etcd out.
-fn outdated_error(state: &Path) -> String {
-    format!(
+fn outdated_error(state: &Path) -> anyhow::Error {
+    anyhow!(
         "{} is missing, and the etcd data next to it lacks writes that Sternpost has accepted: remove this member from \
          its cluster and add it again with an empty data directory, or give up those writes with `sternpost unlock-etcd`",
         state.display()
@@ -189,7 +193,7 @@ fn check_retakeover(
     source: &EtcdMember,
     state: &Path,
     pending: &PendingTakeover<'_>,
-) -> Result<Option<ReplacedLog>, String> {
+) -> anyhow::Result<Option<ReplacedLog>> {
     let found = Contents::of(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     if !found.has_log {
         // Our log is missing. Don't replace it with etcd's older log; the caller reports the
@@ -238,10 +242,10 @@ fn check_retakeover(
     Ok(None)
 }
 
-fn conflict_error(source: &EtcdMember, state: &Path, found: &str) -> String {
+fn conflict_error(source: &EtcdMember, state: &Path, found: &str) -> anyhow::Error {
     let member = state.parent().unwrap_or(state).display();
     let (snap, wal) = (source.snap.display(), source.wal.display());
-    format!(
+    anyhow!(
         "etcd has run again since its data was taken over, and {found}. \
          Decide whose data to keep, make the same choice on all members, and move the other files away. To keep etcd's: move {member}/state* \
          and {wal}/*.log. To keep Sternpost's: move {snap} and {wal}/*.wal"
@@ -255,7 +259,7 @@ fn build(
     pending: &PendingTakeover<'_>,
     replaced: ReplacedLog,
     mode: &ModeFile,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let files = takeover::stamps(source)?;
     pending.begin(&files)?;
     let (state, wal) = (pending.state(), pending.log());
@@ -272,11 +276,11 @@ fn build(
 }
 
 /// Locks the database file. The lock conflicts with the one that a running etcd holds.
-fn lock(database: &Path) -> Result<File, String> {
+fn lock(database: &Path) -> anyhow::Result<File> {
     let file = File::open(database).map_err(|error| path_error(database, &error))?;
     match file.try_lock_shared() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(format!(
+        Err(TryLockError::WouldBlock) => Err(anyhow!(
             "{} is in use by a running etcd: stop it first",
             database.display()
         )),

@@ -9,6 +9,7 @@ use super::{
     member_list::{self, AskEtcd},
     urls::same_urls,
 };
+use anyhow::{anyhow, bail};
 use std::time::Duration;
 use sternpost_config::{Config, Url, join_urls, names, urls_of};
 use sternpost_proto::internal::Node;
@@ -33,7 +34,7 @@ pub fn restart(config: &Config) -> Bootstrap {
 }
 
 /// This member's identity and all initial members, if the flags are consistent.
-pub(super) fn initial_identity(config: &Config) -> Result<(Identity, Vec<InitialMember>), String> {
+pub(super) fn initial_identity(config: &Config) -> anyhow::Result<(Identity, Vec<InitialMember>)> {
     let (members, cluster_id) =
         ids::initial_members(&config.initial_cluster, &config.initial_cluster_token);
     let member_id = local(config, &members)?.id;
@@ -52,7 +53,7 @@ pub fn new_cluster(
     config: &Config,
     transport: &GrpcTransport,
     ask_etcd: AskEtcd<'_>,
-) -> Result<Bootstrap, String> {
+) -> anyhow::Result<Bootstrap> {
     let (identity, members) = initial_identity(config)?;
     let own = identity.member_id;
     let others: Vec<String> = peer_urls_of_others(config, &members);
@@ -79,8 +80,8 @@ pub fn new_cluster(
 
 /// The error for a member that has lost its data. Such a member must not vote under its old ID,
 /// because it could vote twice in one term.
-pub(super) fn already_started(config: &Config, id: u64) -> String {
-    format!(
+pub(super) fn already_started(config: &Config, id: u64) -> anyhow::Error {
+    anyhow!(
         "member {id:x} has already been bootstrapped: the cluster contains it, but its data directory {} is empty. \
          Restore the data, or remove the member (etcdctl member remove {id:x}) and add it again",
         config.data_dir.display()
@@ -101,16 +102,16 @@ pub(super) fn peer_urls_of_others(config: &Config, members: &[InitialMember]) ->
 pub(super) fn local<'a>(
     config: &Config,
     members: &'a [InitialMember],
-) -> Result<&'a InitialMember, String> {
+) -> anyhow::Result<&'a InitialMember> {
     own(config, members).ok_or_else(|| {
-        format!(
+        anyhow!(
             "couldn't find local name {:?} in the initial cluster configuration",
             config.name
         )
     })
 }
 
-fn check_advertised(config: &Config) -> Result<(), String> {
+fn check_advertised(config: &Config) -> anyhow::Result<()> {
     let (listed, advertised) = (
         urls_of(&config.initial_cluster, &config.name),
         &config.initial_advertise_peer_urls,
@@ -123,7 +124,7 @@ fn check_advertised(config: &Config) -> Result<(), String> {
             .collect();
         let missing = listed.iter().any(|url| !advertised.contains(url));
         return Err(if missing {
-            format!(
+            anyhow!(
                 "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} (resolved urls: {:?} != {:?})",
                 entries.join(","),
                 join_urls(advertised),
@@ -131,7 +132,7 @@ fn check_advertised(config: &Config) -> Result<(), String> {
                 join_urls(&listed),
             )
         } else {
-            format!(
+            anyhow!(
                 "--initial-advertise-peer-urls has {} but missing from --initial-cluster={} (resolved urls: {:?} != {:?})",
                 join_urls(advertised),
                 entries.join(","),
@@ -148,7 +149,7 @@ fn own<'a>(config: &Config, members: &'a [InitialMember]) -> Option<&'a InitialM
 }
 
 /// Refuses a URL that is listed twice.
-pub(super) fn check_duplicates(config: &Config) -> Result<(), String> {
+pub(super) fn check_duplicates(config: &Config) -> anyhow::Result<()> {
     let mut urls: Vec<String> = config
         .initial_cluster
         .iter()
@@ -161,10 +162,10 @@ pub(super) fn check_duplicates(config: &Config) -> Result<(), String> {
                 .into_iter()
                 .map(move |url| format!("{name}={url}"))
         });
-        return Err(format!(
+        bail!(
             "initial cluster {} has duplicate url",
             entries.collect::<Vec<_>>().join(",")
-        ));
+        );
     }
     Ok(())
 }
@@ -192,14 +193,14 @@ mod tests {
         }
     }
 
-    fn new_cluster(config: &Config) -> Result<Bootstrap, String> {
+    fn new_cluster(config: &Config) -> anyhow::Result<Bootstrap> {
         super::new_cluster(config, &GrpcTransport::plain(BOOTSTRAP_TIMEOUT), &|_| {
             Ok(None)
         })
     }
 
     fn refusal(config: &Config) -> String {
-        new_cluster(config).err().unwrap()
+        new_cluster(config).err().unwrap().to_string()
     }
 
     #[test]

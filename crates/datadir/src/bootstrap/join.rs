@@ -10,6 +10,7 @@ use super::{
     member_list::{self, AskEtcd},
     urls::same_urls,
 };
+use anyhow::{Context as _, anyhow, bail};
 use std::{fmt::Write as _, time::Duration};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
@@ -26,21 +27,21 @@ pub fn existing_cluster(
     config: &Config,
     members: &GrpcTransport,
     ask_etcd: AskEtcd<'_>,
-) -> Result<(Bootstrap, bool), String> {
+) -> anyhow::Result<(Bootstrap, bool)> {
     let listed = listed(config)?;
     let others = peer_urls_of_others(config, &listed);
     let running = match member_list::fetch_first(members, &others, FETCH_TIMEOUT) {
         Ok(running) => running,
         Err(errors) if errors.iter().any(member_list::may_be_etcd) => {
-            ask_etcd(&others)?.ok_or(NO_ANSWER)?
+            ask_etcd(&others)?.context(NO_ANSWER)?
         }
-        Err(_) => return Err(NO_ANSWER.to_owned()),
+        Err(_) => bail!(NO_ANSWER),
     };
     Ok((identify(config, &listed, &running)?, running.is_mixed))
 }
 
 /// Returns the members in `--initial-cluster`. Fails if this member is not among them.
-pub(super) fn listed(config: &Config) -> Result<Vec<InitialMember>, String> {
+pub(super) fn listed(config: &Config) -> anyhow::Result<Vec<InitialMember>> {
     let (listed, _) = ids::initial_members(&config.initial_cluster, &config.initial_cluster_token);
     local(config, &listed)?;
     check_duplicates(config)?;
@@ -52,12 +53,12 @@ fn identify(
     config: &Config,
     listed: &[InitialMember],
     running: &MembersResponse,
-) -> Result<Bootstrap, String> {
+) -> anyhow::Result<Bootstrap> {
     let own = matching(config, listed, running)
-        .map_err(|why| format!("error validating peerURLs {}: {why}", etcd_format(running)))?;
+        .map_err(|why| anyhow!("error validating peerURLs {}: {why}", etcd_format(running)))?;
     let learners = running.members.iter().filter(|member| member.is_learner);
     if learners.count() as u64 > config.max_learners {
-        return Err("too many learner members in cluster".to_owned());
+        bail!("too many learner members in cluster");
     }
     if !own.client_urls.is_empty() {
         return Err(already_started(config, own.id));
@@ -77,34 +78,36 @@ fn matching<'a>(
     config: &Config,
     listed: &[InitialMember],
     running: &'a MembersResponse,
-) -> Result<&'a Node, String> {
+) -> anyhow::Result<&'a Node> {
     let nodes: Vec<&Node> = running
         .members
         .iter()
         .filter_map(|m| m.node.as_ref())
         .collect();
     if nodes.len() != listed.len() {
-        return Err("member count is unequal".to_owned());
+        bail!("member count is unequal");
     }
     let mut own = None;
     for node in nodes {
         let mut last = String::new();
         let found = listed.iter().find(|member| {
-            same_urls(&node.peer_urls, &member.peer_urls).map_err(|why| last = why) == Ok(())
+            same_urls(&node.peer_urls, &member.peer_urls)
+                .map_err(|why| last = why.to_string())
+                .is_ok()
         });
         match found {
             Some(member) if member.name == config.name => own = Some(node),
             Some(_) => {}
             None => {
-                return Err(format!(
+                bail!(
                     "PeerURLs: no match found for existing member ({:x}, [{}]), last resolver error ({last})",
                     node.id,
                     node.peer_urls.join(" ")
-                ));
+                );
             }
         }
     }
-    own.ok_or_else(|| "this member's peer URLs belong to another member".to_owned())
+    own.ok_or_else(|| anyhow!("this member's peer URLs belong to another member"))
 }
 
 /// The member list in the form in which etcd prints it.
@@ -157,7 +160,7 @@ mod tests {
         }
     }
 
-    fn outcome(cluster: &str, running: &MembersResponse) -> Result<Identity, String> {
+    fn outcome(cluster: &str, running: &MembersResponse) -> anyhow::Result<Identity> {
         let config = Config {
             name: "m2".to_owned(),
             data_dir: "/data".into(),
@@ -176,11 +179,11 @@ mod tests {
             &running(false),
         );
         assert_eq!(
-            identity,
-            Ok(Identity {
+            identity.unwrap(),
+            Identity {
                 member_id: 0xb,
                 cluster_id: 0xcdf
-            })
+            }
         );
     }
 
@@ -205,7 +208,8 @@ mod tests {
         ];
         for (list, why) in table {
             let expected = format!("error validating peerURLs {cluster}: {why}");
-            assert_eq!(outcome(list, &running(false)), Err(expected), "{list}");
+            let refused = outcome(list, &running(false)).unwrap_err().to_string();
+            assert_eq!(refused, expected, "{list}");
         }
     }
 
@@ -215,7 +219,7 @@ mod tests {
             "m1=http://127.0.0.1:1,m2=http://127.0.0.1:2",
             &running(true),
         );
-        let text = refusal.unwrap_err();
+        let text = refusal.unwrap_err().to_string();
         assert!(
             text.starts_with("member b has already been bootstrapped"),
             "{text}"
@@ -226,14 +230,8 @@ mod tests {
     #[test]
     fn names_are_compared_by_their_addresses() {
         let urls = |url: &str| vec![url.to_owned()];
-        assert_eq!(
-            same_urls(&urls("http://127.0.0.1:1"), &urls("http://127.0.0.1:1")),
-            Ok(())
-        );
-        assert_eq!(
-            same_urls(&urls("http://[::1]:1"), &urls("http://[0:0::1]:1")),
-            Ok(())
-        );
+        same_urls(&urls("http://127.0.0.1:1"), &urls("http://127.0.0.1:1")).unwrap();
+        same_urls(&urls("http://[::1]:1"), &urls("http://[0:0::1]:1")).unwrap();
         same_urls(&urls("http://127.0.0.1:1"), &urls("https://127.0.0.1:1")).unwrap_err();
     }
 }

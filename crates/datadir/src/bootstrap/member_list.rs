@@ -8,12 +8,12 @@ use sternpost_raft::peer::{Caller, GrpcTransport, PeerError, Purpose, Route, Tra
 
 /// Asks the etcd members at some peer URLs. Returns their member list if one answers, and an error
 /// if this member can't join them.
-pub type AskEtcd<'a> = &'a dyn Fn(&[String]) -> Result<Option<MembersResponse>, String>;
+pub type AskEtcd<'a> = &'a dyn Fn(&[String]) -> anyhow::Result<Option<MembersResponse>>;
 
 /// Whether the server that has caused `error` may be etcd. Over TLS, etcd 3.5 just closes the
 /// connection.
 pub fn may_be_etcd(error: &PeerError) -> bool {
-    error.is_foreign_server() || matches!(error, PeerError::Broken(_))
+    matches!(error, PeerError::ForeignServer | PeerError::Broken(_))
 }
 
 /// Asks all members in parallel; returns the responses that arrive in time, and the errors.
@@ -94,7 +94,7 @@ async fn fetch_one(
     };
     match tokio::time::timeout(limit, answer).await {
         Ok(Ok(cluster)) => Ok(cluster),
-        Ok(Err(error)) if error.is_foreign_server() => Err(error),
+        Ok(Err(error @ PeerError::ForeignServer)) => Err(error),
         Ok(Err(error)) => {
             tracing::warn!(address = url, %error, "failed to get cluster response");
             Err(error)

@@ -11,7 +11,7 @@ use sternpost_storage::LogMark;
 const ETCD_BLOCKER: &str = "taken-over-by-sternpost.wal";
 
 /// Creates the data of a member that has taken over an empty etcd log.
-pub fn prepare_mixed(dir: &DataDir, identity: Identity) -> Result<(), String> {
+pub fn prepare_mixed(dir: &DataDir, identity: Identity) -> anyhow::Result<()> {
     let blocker = dir.wal.join(ETCD_BLOCKER);
     File::create(&blocker).map_err(|error| path_error(&blocker, &error))?;
     dir.mode_file().write(Some(StoredMode::Mixed))?;
@@ -22,8 +22,7 @@ pub fn prepare_mixed(dir: &DataDir, identity: Identity) -> Result<(), String> {
     pending.begin(&[])?;
     received::build_empty(&pending.state())?;
     let log = LogBuilder::begin(&pending.log(), identity, LogMark::default());
-    let finished = log.and_then(|log| log.finish(0, identity.member_id, None));
-    finished.map_err(|error| error.to_string())?;
+    log.and_then(|log| log.finish(0, identity.member_id, None))?;
     pending.finish(&TakeoverNote::new(EntryId::default(), Vec::new()))?;
     pending.install()
 }

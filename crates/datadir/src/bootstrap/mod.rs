@@ -49,7 +49,7 @@ use sternpost_raft::{
 use sternpost_storage::{Compression, Durability, StorageOptions};
 
 /// Validates the initial cluster flags for a first start, without contacting other members.
-pub fn check(config: &Config) -> Result<(), String> {
+pub fn check(config: &Config) -> anyhow::Result<()> {
     let is_first = !config.data_dir.join("member").exists();
     let is_listed = config.discovery_srv.is_empty() && config.discovery_endpoints.is_empty();
     if !(is_first && is_listed && config.sternpost_join.is_empty()) {
@@ -69,7 +69,7 @@ pub fn identify(
     dir: &DataDir,
     members: &GrpcTransport,
     ask_etcd: AskEtcd<'_>,
-) -> Result<Bootstrap, String> {
+) -> anyhow::Result<Bootstrap> {
     match config.initial_cluster_state {
         _ if dir.initialized => Ok(first::restart(config)),
         ClusterState::New => first::new_cluster(config, members, ask_etcd),
@@ -90,7 +90,7 @@ pub fn open_node(
     dir: &DataDir,
     observer: Arc<dyn Observer>,
     transport: Arc<dyn Transport>,
-) -> Result<RaftNode, String> {
+) -> anyhow::Result<RaftNode> {
     let durability = if config.unsafe_no_fsync {
         Durability::UnsafeNoFsync
     } else {
@@ -130,7 +130,7 @@ pub fn open_node(
         transport,
         observer,
     };
-    let node = RaftNode::open(options).map_err(|error| error.to_string())?;
+    let node = RaftNode::open(options)?;
     // Not earlier, because tools take the file as the sign of a member that has joined.
     if !may_run_etcd {
         placeholder::install(&dir.member, &dir.wal);

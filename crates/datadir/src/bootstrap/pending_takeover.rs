@@ -69,7 +69,7 @@ impl<'a> PendingTakeover<'a> {
 
     /// Creates the directories. If an earlier takeover was interrupted and etcd's files haven't
     /// changed since, its store is kept so that the takeover can resume.
-    pub(super) fn begin(&self, files: &[FileStamp]) -> Result<(), String> {
+    pub(super) fn begin(&self, files: &[FileStamp]) -> anyhow::Result<()> {
         let (dir, begun) = (self.dir(), self.dir().join(BEGUN));
         make_dir(&dir)?;
         let is_same = TakeoverNote::read(&begun).is_some_and(|note| note.is_of(files));
@@ -88,13 +88,13 @@ impl<'a> PendingTakeover<'a> {
 
     /// Removes an unfinished log that Sternpost 0.1 wrote directly into the log directory. Without
     /// a store, such a log contains nothing of value.
-    pub(super) fn remove_old_log(&self) -> Result<(), String> {
+    pub(super) fn remove_old_log(&self) -> anyhow::Result<()> {
         remove_log(self.wal).map_err(|error| path_error(self.wal, &error))
     }
 
     /// Marks the new store and log as complete, so that [`Self::install`] can move them into place.
     /// If the process is interrupted after this call, the next start installs them.
-    pub(super) fn finish(&self, note: &TakeoverNote) -> Result<(), String> {
+    pub(super) fn finish(&self, note: &TakeoverNote) -> anyhow::Result<()> {
         let dirs = [self.state(), self.log(), self.wal.to_owned(), self.dir()];
         let synced = dirs.iter().try_for_each(|dir| sync(dir));
         synced
@@ -104,7 +104,7 @@ impl<'a> PendingTakeover<'a> {
 
     /// Moves store and log into place if they are complete. The call is safe to repeat after a
     /// crash at any point.
-    pub(super) fn install(&self) -> Result<(), String> {
+    pub(super) fn install(&self) -> anyhow::Result<()> {
         let built = self.dir().join(BUILT);
         if !built.exists() {
             return Ok(());

@@ -10,6 +10,7 @@ use super::{
     ids::restored_cluster_id,
 };
 use crate::takeover::placeholder;
+use anyhow::bail;
 use std::{
     fs::{self, File},
     io,
@@ -31,8 +32,8 @@ const SCRATCH: &str = "scratch";
 /// finished and the last scheduled compaction.
 pub fn restore(
     config: &Config,
-    fill: impl FnOnce(&mut Importer, &Path) -> Result<(i64, i64), String>,
-) -> Result<(), String> {
+    fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<(i64, i64)>,
+) -> anyhow::Result<()> {
     let (mut identity, members) = initial_identity(config)?;
     check_free(config)?;
     make_dir(&config.data_dir)?;
@@ -48,32 +49,30 @@ pub fn restore(
     }
     make_dir(&state)?;
     make_dir(&scratch)?;
-    let text = |error: sternpost_storage::Fault| error.to_string();
     let storage = StorageOptions {
         open_files_max: descriptors::tables_max(),
         // The member's quota is unknown, and the data may fit it only with zstd.
         compression: Some(Compression::Zstd),
         ..StorageOptions::for_import(&state)
     };
-    let mut store = Importer::create(&storage).map_err(text)?;
+    let mut store = Importer::create(&storage)?;
     let compactions = fill(&mut store, &scratch)?;
     remove(&scratch).map_err(|error| path_error(&scratch, &error))?;
     let origin = InitialCluster::new(nodes(&members));
     let digest = store.finish(compactions, InitialCluster::APPLIED, &origin.membership());
-    identity.cluster_id = restored_cluster_id(identity.cluster_id, digest.map_err(text)?);
+    identity.cluster_id = restored_cluster_id(identity.cluster_id, digest?);
     let wal = match config.wal_dir.as_os_str().is_empty() {
         true => staging.join("wal"),
         false => config.wal_dir.clone(),
     };
     make_dir(&wal)?;
-    let made = origin.make_log(&wal, identity);
-    made.map_err(|error| error.to_string())?;
+    origin.make_log(&wal, identity)?;
     placeholder::install(&staging, &wal);
     install(config, &staging, &wal).map_err(|error| path_error(&config.data_dir, &error))
 }
 
 /// Refuses to restore over existing data.
-fn check_free(config: &Config) -> Result<(), String> {
+fn check_free(config: &Config) -> anyhow::Result<()> {
     let dir = &config.data_dir;
     let is_free = match fs::read_dir(dir) {
         Err(error) => error.kind() == io::ErrorKind::NotFound,
@@ -85,14 +84,14 @@ fn check_free(config: &Config) -> Result<(), String> {
         }),
     };
     if !is_free {
-        return Err(format!(
+        bail!(
             "data-dir {:?} not empty or could not be read",
             dir.display().to_string()
-        ));
+        );
     }
     let wal = &config.wal_dir;
     if !wal.as_os_str().is_empty() && wal.exists() {
-        return Err(format!("wal-dir {:?} exists", wal.display().to_string()));
+        bail!("wal-dir {:?} exists", wal.display().to_string());
     }
     Ok(())
 }
@@ -114,6 +113,7 @@ fn install(config: &Config, staging: &Path, wal: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::bootstrap::DataDir;
+    use anyhow::anyhow;
 
     fn config(dir: &Path) -> Config {
         Config {
@@ -126,9 +126,9 @@ mod tests {
     fn restore_of_a_member_is_atomic() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path());
-        let cut_off = restore(&config, |_, _| Err("the file is damaged".to_owned()));
-        assert_eq!(cut_off, Err("the file is damaged".to_owned()));
-        let refused = DataDir::open(&config).unwrap_err();
+        let cut_off = restore(&config, |_, _| Err(anyhow!("the file is damaged")));
+        assert_eq!(cut_off.unwrap_err().to_string(), "the file is damaged");
+        let refused = DataDir::open(&config).unwrap_err().to_string();
         assert!(refused.contains("has not finished"), "{refused}");
         assert!(!config.data_dir.join("member").exists());
 
@@ -136,13 +136,17 @@ mod tests {
         let opened = DataDir::open(&config).unwrap();
         assert!(opened.initialized);
         drop(opened);
-        let again = restore(&config, |_, _| Ok((-1, -1))).unwrap_err();
+        let again = restore(&config, |_, _| Ok((-1, -1)))
+            .unwrap_err()
+            .to_string();
         assert!(again.ends_with("not empty or could not be read"), "{again}");
 
         config.data_dir = dir.path().join("other");
         config.wal_dir = dir.path().join("wal");
         fs::create_dir(&config.wal_dir).unwrap();
-        let taken = restore(&config, |_, _| Ok((-1, -1))).unwrap_err();
+        let taken = restore(&config, |_, _| Ok((-1, -1)))
+            .unwrap_err()
+            .to_string();
         assert!(taken.ends_with("exists"), "{taken}");
         fs::remove_dir(&config.wal_dir).unwrap();
         restore(&config, |_, _| Ok((-1, -1))).unwrap();

@@ -5,6 +5,7 @@ use super::{
     directory::{lock, path_error},
 };
 use crate::takeover::etcd_database;
+use anyhow::{anyhow, bail};
 use std::{
     fs::File,
     path::{Path, PathBuf},
@@ -26,33 +27,33 @@ impl StoppedMember {
     /// Locks the data in `data_dir`. `wal_dir` is the log directory, if the server uses
     /// `--wal-dir`. Creates nothing except the lock file. On failure, returns a one-sentence
     /// message.
-    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, String> {
+    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Self> {
         let member = data_dir.join("member");
         if data_dir.join(RESTORING).exists() {
-            return Err(format!(
+            bail!(
                 "a restore into {} has not finished: run it again",
                 data_dir.display()
-            ));
+            );
         }
         if !member.is_dir() {
-            return Err(format!(
+            bail!(
                 "{} is not a data directory: there is no {}",
                 data_dir.display(),
                 member.display()
-            ));
+            );
         }
         let store = Stores::new(member.join("state")).newest();
         let store = store.map_err(|error| path_error(&member, &error))?;
         if !store.join("CURRENT").exists() {
             return Err(match etcd_database(&member).is_some() {
-                true => format!(
+                true => anyhow!(
                     "{} contains data of etcd: use etcd's own etcdutl",
                     data_dir.display()
                 ),
-                false => format!("there is no store in {}", store.display()),
+                false => anyhow!("there is no store in {}", store.display()),
             });
         }
-        let lock = lock(&member).map_err(|error| format!("{error}: stop the member first"))?;
+        let lock = lock(&member).map_err(|error| anyhow!("{error}: stop the member first"))?;
         Ok(Self {
             wal: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
             store,
@@ -69,7 +70,11 @@ mod tests {
     #[test]
     fn open_needs_a_stopped_member_and_creates_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let refused = || StoppedMember::open(dir.path(), None).unwrap_err();
+        let refused = || {
+            StoppedMember::open(dir.path(), None)
+                .unwrap_err()
+                .to_string()
+        };
         assert!(refused().contains("is not a data directory"));
         fs::create_dir_all(dir.path().join("member/snap")).unwrap();
         assert!(refused().contains("there is no store"));

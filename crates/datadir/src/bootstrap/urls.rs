@@ -1,11 +1,12 @@
 //! Compares lists of URLs by their addresses.
 
+use anyhow::{anyhow, bail};
 use std::{collections::BTreeSet, net::ToSocketAddrs as _};
 
 /// Compares two lists, first as strings, then with all host names resolved.
-pub(super) fn same_urls(one: &[String], other: &[String]) -> Result<(), String> {
+pub(super) fn same_urls(one: &[String], other: &[String]) -> anyhow::Result<()> {
     if one.len() != other.len() {
-        return Err(format!("len({}) != len({})", quoted(one), quoted(other)));
+        bail!("len({}) != len({})", quoted(one), quoted(other));
     }
     let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
     let resolved = |urls: &[String]| urls.iter().map(|url| resolve(url)).collect::<BTreeSet<_>>();
@@ -17,7 +18,7 @@ pub(super) fn same_urls(one: &[String], other: &[String]) -> Result<(), String> 
         );
     }
     match one.iter().zip(&other).find(|(one, other)| one != other) {
-        Some((one, other)) => Err(format!("resolved urls: {one:?} != {other:?}")),
+        Some((one, other)) => Err(anyhow!("resolved urls: {one:?} != {other:?}")),
         None => Ok(()),
     }
 }

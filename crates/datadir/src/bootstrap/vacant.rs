@@ -9,7 +9,7 @@ use super::{
     DataDir,
     directory::{lock, make_dir, path_error, remove},
 };
-use crate::takeover::WAS_REMOVED;
+use crate::takeover::TakeoverError;
 use std::{
     fs::{self, File},
     io,
@@ -24,7 +24,7 @@ const RETIRED: &str = "retired";
 const UNFINISHED: &str = "unfinished";
 
 /// Marks the data in `<data-dir>/member` as retired.
-pub fn retire(member: &Path) -> Result<(), String> {
+pub fn retire(member: &Path) -> anyhow::Result<()> {
     let marked = File::create(member.join(RETIRED)).and_then(|_| sync(member));
     marked.map_err(|error| path_error(member, &error))
 }
@@ -40,7 +40,7 @@ pub struct VacantDir {
 impl VacantDir {
     /// Locks the directory. Returns `None` if it holds a member that can start. With
     /// `--force-new-cluster`, the `retired` marker is removed first, so the data is usable again.
-    pub fn open(config: &Config) -> Result<Option<Self>, String> {
+    pub fn open(config: &Config) -> anyhow::Result<Option<Self>> {
         let member = config.data_dir.join("member");
         let marker = member.join(RETIRED);
         if config.force_new_cluster && marker.exists() {
@@ -52,7 +52,10 @@ impl VacantDir {
             match DataDir::open(config) {
                 Ok(dir) if dir.initialized => return Ok(None),
                 Ok(_) => {}
-                Err(error) if may_retire && error.contains(WAS_REMOVED) => {
+                Err(error)
+                    if may_retire
+                        && matches!(error.downcast_ref(), Some(TakeoverError::Removed(_))) =>
+                {
                     tracing::warn!("membership: etcd had removed this member; retiring its data");
                     retire(&member)?;
                 }
@@ -67,7 +70,7 @@ impl VacantDir {
     }
 
     /// Moves all data aside, so that a new member can start. An interrupted call can be repeated.
-    pub fn clear(self, config: &Config) -> Result<(), String> {
+    pub fn clear(self, config: &Config) -> anyhow::Result<()> {
         let failed = |error| path_error(&self.member, &error);
         let has_log = |dir: &Path| Contents::of(dir).map(|found| found.has_log).map_err(failed);
         let has_separate_log =

@@ -8,6 +8,7 @@ use super::{
         STORAGE_VERSION,
     },
 };
+use anyhow::bail;
 use aws_lc_rs::digest;
 use std::io::Write;
 use sternpost_bolt::{Layout, Writer};
@@ -17,16 +18,14 @@ use sternpost_config::version::{CLUSTER_VERSION, major_minor, major_minor_lenien
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Writes a copy of `file`, with its SHA-256, for the etcd with the major and minor version `target`.
-pub fn convert(file: &File, target: (u64, u64), output: &mut dyn Write) -> Result<(), String> {
+pub fn convert(file: &File, target: (u64, u64), output: &mut dyn Write) -> anyhow::Result<()> {
     let version = file.value(META, STORAGE_VERSION)?.unwrap_or_default();
     if version_in(&version) > major_minor(CLUSTER_VERSION) {
-        return Err(format!(
-            "the snapshot is from an etcd after {CLUSTER_VERSION}"
-        ));
+        bail!("the snapshot is from an etcd after {CLUSTER_VERSION}");
     }
     let layout = copy(file, target, Writer::measuring(), &mut |_| Ok(()))?;
     let mut digest = digest::Context::new(&digest::SHA256);
-    let mut write = |bytes: &[u8]| output.write_all(bytes).map_err(|error| error.to_string());
+    let mut write = |bytes: &[u8]| output.write_all(bytes).map_err(anyhow::Error::from);
     copy(file, target, Writer::writing(layout), &mut |piece| {
         digest.update(piece);
         write(piece)
@@ -39,13 +38,12 @@ fn copy(
     file: &File,
     target: (u64, u64),
     mut writer: Writer,
-    emit: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-) -> Result<Layout, String> {
-    let failed = |error: sternpost_bolt::Error| error.to_string();
+    emit: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+) -> anyhow::Result<Layout> {
     for bucket in file.buckets()? {
-        writer.bucket(&bucket).map_err(failed)?;
+        writer.bucket(&bucket)?;
         let mut put = |key: &[u8], value: &[u8]| {
-            writer.put(key, value).map_err(failed)?;
+            writer.put(key, value)?;
             match writer.ready() >= PIECE_BYTES {
                 true => emit(&writer.take()),
                 false => Ok(()),
@@ -56,7 +54,7 @@ fn copy(
             None => file.each(&bucket, &mut put)?,
         }
     }
-    let layout = writer.finish().map_err(failed)?;
+    let layout = writer.finish()?;
     emit(&writer.take())?;
     Ok(layout)
 }
@@ -66,7 +64,7 @@ fn changed_rows(
     file: &File,
     bucket: &[u8],
     target: (u64, u64),
-) -> Result<Option<Vec<Row>>, String> {
+) -> anyhow::Result<Option<Vec<Row>>> {
     let version_key = match str::from_utf8(bucket) {
         Ok(LEASE) => {
             return Ok(Some(

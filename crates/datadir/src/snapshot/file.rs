@@ -1,6 +1,7 @@
 //! Reads a snapshot file, or the database file of a stopped etcd member.
 
 use crate::takeover::placeholder::is_placeholder;
+use anyhow::{anyhow, bail};
 use aws_lc_rs::digest;
 use std::{fs, io::Read as _, path::Path};
 use sternpost_bolt::{Reader, Value};
@@ -22,13 +23,13 @@ pub struct File {
 }
 
 /// A callback that receives the key and the value of a row.
-type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), String> + 'v;
+type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> anyhow::Result<()> + 'v;
 
 impl File {
     /// Opens a file and reads its first pages.
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path) -> anyhow::Result<Self> {
         let name = path.display().to_string();
-        let file_error = |error: &dyn std::fmt::Display| format!("{name}: {error}");
+        let file_error = |error: &dyn std::fmt::Display| anyhow!("{name}: {error}");
         let file = fs::File::open(path).map_err(|error| file_error(&error))?;
         let found = file.metadata().map_err(|error| file_error(&error))?;
         if !found.is_file() {
@@ -63,18 +64,18 @@ impl File {
     }
 
     /// Reads the whole file and verifies its SHA-256.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> anyhow::Result<()> {
         if !self.has_digest {
-            return Err(format!(
+            bail!(
                 "snapshot missing hash but --skip-hash-check=false: {} may be a copy of a member's own database, which has no hash",
                 self.name
-            ));
+            );
         }
         check_digest(&self.name, self.bytes)
     }
 
     /// The names of all buckets.
-    pub fn buckets(&self) -> Result<Vec<Vec<u8>>, String> {
+    pub fn buckets(&self) -> anyhow::Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         let mut buckets = self
             .reader
@@ -87,7 +88,7 @@ impl File {
     }
 
     /// Calls `visit` for all rows of a bucket, in order. A missing bucket counts as empty.
-    pub fn each(&self, bucket: &[u8], visit: &mut Visit<'_>) -> Result<(), String> {
+    pub fn each(&self, bucket: &[u8], visit: &mut Visit<'_>) -> anyhow::Result<()> {
         let bolt_error = |error| self.bolt_error(&error);
         let Some(bucket) = self.reader.bucket(bucket).map_err(bolt_error)? else {
             return Ok(());
@@ -103,7 +104,7 @@ impl File {
     }
 
     /// The value of a key. This reads the whole bucket, so it is only meant for small buckets.
-    pub fn value(&self, bucket: &str, key: &str) -> Result<Option<Vec<u8>>, String> {
+    pub fn value(&self, bucket: &str, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
         let mut found = None;
         self.each(bucket.as_bytes(), &mut |name, value| {
             if name == key.as_bytes() {
@@ -114,22 +115,22 @@ impl File {
         Ok(found)
     }
 
-    fn bolt_error(&self, error: &sternpost_bolt::Error) -> String {
-        self.file_error(&error.to_string())
+    fn bolt_error(&self, error: &sternpost_bolt::Error) -> anyhow::Error {
+        self.file_error(error)
     }
 
-    fn file_error(&self, what: &str) -> String {
-        format!("{}: {what}", self.name)
+    fn file_error(&self, what: &dyn std::fmt::Display) -> anyhow::Error {
+        anyhow!("{}: {what}", self.name)
     }
 }
 
 /// Verifies the SHA-256 that follows the first `bytes` bytes of a file. The error begins as
 /// etcdutl's does, because scripts look for that text.
-fn check_digest(name: &str, bytes: u64) -> Result<(), String> {
-    let (expected, found) = digests(name, bytes).map_err(|error| format!("{name}: {error}"))?;
+fn check_digest(name: &str, bytes: u64) -> anyhow::Result<()> {
+    let (expected, found) = digests(name, bytes).map_err(|error| anyhow!("{name}: {error}"))?;
     match expected == found.as_ref() {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(anyhow!(
             "expected sha256 {}, got {}: the file is damaged: {name}",
             listed(&expected),
             listed(found.as_ref())

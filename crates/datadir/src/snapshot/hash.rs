@@ -63,7 +63,7 @@ impl LiveKeys {
 
 /// Computes the hash of the history up to `revision`; 0 stands for the newest revision. The inner
 /// error is the one that etcd returns for a revision that is not available.
-pub fn hash_kv(file: &File, revision: i64) -> Result<Result<HashKv, Rejection>, String> {
+pub fn hash_kv(file: &File, revision: i64) -> anyhow::Result<Result<HashKv, Rejection>> {
     let compactions = Compactions::of(file)?;
     let compact_revision = compactions.finished.max(compactions.scheduled);
     if 0 < revision && revision < compact_revision {

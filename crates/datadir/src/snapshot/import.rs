@@ -8,6 +8,7 @@ use super::{
     },
 };
 use crate::names;
+use anyhow::anyhow;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 use sternpost_proto::{
@@ -29,14 +30,14 @@ pub struct Compactions {
 
 impl Compactions {
     /// Reads both compaction revisions from the file.
-    pub fn of(file: &File) -> Result<Self, String> {
-        let revision = |name| -> Result<i64, String> {
+    pub fn of(file: &File) -> anyhow::Result<Self> {
+        let revision = |name| -> anyhow::Result<i64> {
             let Some(value) = file.value(META, name)? else {
                 return Ok(-1);
             };
             let main = value.first_chunk().map(|main| i64::from_be_bytes(*main));
             main.filter(|main| *main >= 0)
-                .ok_or_else(|| format!("{name} is not a revision"))
+                .ok_or_else(|| anyhow!("{name} is not a revision"))
         };
         Ok(Self {
             finished: revision(FINISHED_COMPACTION)?,
@@ -51,7 +52,7 @@ pub fn import(
     file: &File,
     store: &mut Importer,
     on_progress: &mut dyn FnMut(usize),
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     import_leases(file, store)?;
     file.each(ALARM.as_bytes(), &mut |key, _| {
         store.alarm(decode::<AlarmMember>("an alarm", key)?);
@@ -67,7 +68,7 @@ pub fn import_without_alarms(
     file: &File,
     store: &mut Importer,
     on_progress: &mut dyn FnMut(usize),
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     import_leases(file, store)?;
     import_limits(file, store)?;
     import_auth(file, store)?;
@@ -76,34 +77,32 @@ pub fn import_without_alarms(
 
 /// Imports the rules of `sternpost limit`, for a restore. A takeover must not, because other members
 /// may run etcd.
-pub fn import_limits(file: &File, store: &mut Importer) -> Result<(), String> {
+pub fn import_limits(file: &File, store: &mut Importer) -> anyhow::Result<()> {
     let row = file.value(META, LIMITS)?.unwrap_or_default();
     store.limits(&decode::<LimitRules>("the limits", &row)?.rules);
     Ok(())
 }
 
-fn import_leases(file: &File, store: &mut Importer) -> Result<(), String> {
+fn import_leases(file: &File, store: &mut Importer) -> anyhow::Result<()> {
     let imported = leases(file)?
         .into_iter()
         .try_for_each(|lease| store.lease(lease));
-    imported.map_err(|error| error.to_string())
+    imported.map_err(anyhow::Error::from)
 }
 
 fn import_history(
     file: &File,
     store: &mut Importer,
     on_progress: &mut dyn FnMut(usize),
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     file.each(KEY.as_bytes(), &mut |key, value| {
         on_progress(key.len() + value.len());
-        store
-            .history_row(key, value)
-            .map_err(|error| error.to_string())
+        store.history_row(key, value).map_err(anyhow::Error::from)
     })
 }
 
 /// The leases in a file.
-pub fn leases(file: &File) -> Result<Vec<LeaseInfo>, String> {
+pub fn leases(file: &File) -> anyhow::Result<Vec<LeaseInfo>> {
     let mut leases = Vec::new();
     file.each(LEASE.as_bytes(), &mut |_, value| {
         let lease: StoredLease = decode("a lease", value)?;
@@ -114,7 +113,7 @@ pub fn leases(file: &File) -> Result<Vec<LeaseInfo>, String> {
 }
 
 /// Replaces the users and roles of a store with those in a file.
-pub fn import_auth(file: &File, store: &mut Importer) -> Result<(), String> {
+pub fn import_auth(file: &File, store: &mut Importer) -> anyhow::Result<()> {
     let rows = |bucket: &str| {
         let mut rows = Vec::new();
         file.each(bucket.as_bytes(), &mut |key, value| {
@@ -124,7 +123,7 @@ pub fn import_auth(file: &File, store: &mut Importer) -> Result<(), String> {
             });
             Ok(())
         })?;
-        Ok::<_, String>(rows)
+        anyhow::Ok(rows)
     };
     let rows = AuthRows {
         status: rows(AUTH)?,
@@ -135,7 +134,7 @@ pub fn import_auth(file: &File, store: &mut Importer) -> Result<(), String> {
 }
 
 /// Replaces the users and roles of a store with those in `rows`.
-pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), String> {
+pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> anyhow::Result<()> {
     store.clear_auth();
     let value = |name: &str| {
         let row = rows.status.iter().find(|row| row.key == name);
@@ -173,6 +172,6 @@ pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), Str
     Ok(())
 }
 
-fn decode<T: Message + Default>(what: &str, bytes: &[u8]) -> Result<T, String> {
-    T::decode(bytes).map_err(|error: DecodeError| format!("{what} can't be read: {error}"))
+fn decode<T: Message + Default>(what: &str, bytes: &[u8]) -> anyhow::Result<T> {
+    T::decode(bytes).map_err(|error: DecodeError| anyhow!("{what} can't be read: {error}"))
 }

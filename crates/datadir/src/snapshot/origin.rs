@@ -17,7 +17,7 @@ pub struct Origin {
 }
 
 /// Reads the origin of a snapshot; `None` if etcd or an earlier version wrote the file.
-pub fn origin(file: &File) -> Result<Option<Origin>, String> {
+pub fn origin(file: &File) -> anyhow::Result<Option<Origin>> {
     let row = file.value(META, ORIGIN)?;
     let Some(origin) = row.and_then(|row| SnapshotOrigin::decode(&row[..]).ok()) else {
         return Ok(None);

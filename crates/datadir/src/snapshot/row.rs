@@ -1,5 +1,7 @@
 //! Parses rows of the history (etcd's bucket `key`) without decoding the whole value.
 
+use anyhow::Context as _;
+
 /// The byte that follows the revision in the row key of a deletion.
 const DELETION: u8 = b't';
 const REVISION_BYTES: usize = 17;
@@ -22,15 +24,15 @@ pub struct Row<'r> {
 
 impl<'r> Row<'r> {
     /// Parses a row of the bucket `key`.
-    pub fn read(key: &[u8], value: &'r [u8]) -> Result<Self, String> {
+    pub fn read(key: &[u8], value: &'r [u8]) -> anyhow::Result<Self> {
         let revision: Option<&Revision> = key.first_chunk();
-        let revision = revision.ok_or("a row of the history has no revision")?;
+        let revision = revision.context("a row of the history has no revision")?;
         let main = revision.first_chunk().expect("a revision has 17 bytes");
         Ok(Self {
             revision: *revision,
             main: i64::from_be_bytes(*main),
             is_deletion: key.get(REVISION_BYTES) == Some(&DELETION),
-            key: user_key(value).ok_or("a row of the history is truncated")?,
+            key: user_key(value).context("a row of the history is truncated")?,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! etcd's database schema: the names of the buckets, and the rows of the small buckets.
 
 use crate::names;
+use anyhow::anyhow;
 use bytes::Bytes;
 use prost::Message;
 use serde_json::json;
@@ -210,9 +211,9 @@ fn user((name, record): (&str, &UserRecord), spell: Spell) -> Row {
 }
 
 /// A row of [`AUTH_ROLES`] or [`AUTH_USERS`], with the names as etcd 3.5 and 3.6 spell them.
-pub(super) fn respelled(bucket: &str, key: &[u8], value: &[u8]) -> Result<Row, String> {
+pub(super) fn respelled(bucket: &str, key: &[u8], value: &[u8]) -> anyhow::Result<Row> {
     let spell = |name: &[u8]| str::from_utf8(name).map_or_else(|_| name.to_vec(), names::to_etcd);
-    let damaged = |error| format!("a row of {bucket} is damaged: {error}");
+    let damaged = |error| anyhow!("a row of {bucket} is damaged: {error}");
     let value = if bucket == AUTH_ROLES {
         let mut role = authpb::Role::decode(value).map_err(damaged)?;
         role.name = spell(&role.name).into();

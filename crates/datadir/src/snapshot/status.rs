@@ -23,7 +23,7 @@ pub struct Status {
 }
 
 /// Reads the whole file.
-pub fn status(file: &File) -> Result<Status, String> {
+pub fn status(file: &File) -> anyhow::Result<Status> {
     let version = file.value(META, STORAGE_VERSION)?.unwrap_or_default();
     let mut found = Status {
         hash: 0,

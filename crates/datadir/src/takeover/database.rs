@@ -2,6 +2,7 @@
 
 use super::members::Members;
 use crate::snapshot::{self, Compactions, File};
+use anyhow::{anyhow, bail};
 use prost::Message as _;
 use std::{fs, path::Path};
 use sternpost_config::version::{CLUSTER_VERSION, major_minor, major_minor_lenient};
@@ -22,9 +23,9 @@ pub struct Database {
 
 impl Database {
     /// Opens a database. Fails if its storage version is newer than ours.
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = File::open(path)?;
-        let number = |name| -> Result<Option<u64>, String> {
+        let number = |name| -> anyhow::Result<Option<u64>> {
             let value = file.value("meta", name)?;
             let number = |value: Vec<u8>| Some(u64::from_be_bytes(value.try_into().ok()?));
             Ok(value.and_then(number))
@@ -35,11 +36,11 @@ impl Database {
             // A suffix after the major and minor version is allowed.
             let found = major_minor_lenient(&text);
             if found.is_none_or(|found| Some(found) > major_minor(CLUSTER_VERSION)) {
-                return Err(format!(
+                bail!(
                     "{} has etcd's storage version {text:?}, but Sternpost supports only versions up to {CLUSTER_VERSION}: downgrade it \
                      first (etcdutl migrate)",
                     path.display()
-                ));
+                );
             }
         }
         Ok(Self {
@@ -58,7 +59,7 @@ impl Database {
         members: &Members,
         (applied, terms): (LogMark, TakeoverTerms),
         on_progress: &mut dyn FnMut(u64),
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         store.mark_digest_local(terms);
         for (id, published) in members.attributes() {
             store.attributes(MemberId(id), &published);
@@ -77,7 +78,7 @@ impl Database {
             scheduled,
         } = Compactions::of(&self.file)?;
         let ended = store.finish((finished, scheduled), applied, &members.stored(applied));
-        ended.map(|_digest| ()).map_err(|error| error.to_string())
+        ended.map(|_digest| ()).map_err(anyhow::Error::from)
     }
 }
 
@@ -93,8 +94,8 @@ pub struct V2Store {
 
 /// Reads the v2 store from the newest readable snapshot file in `dir` that is not newer than the
 /// entry `index`. Each file's name begins with the term and index of its last entry.
-pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
-    let names = fs::read_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+pub fn v2_store(dir: &Path, index: u64) -> anyhow::Result<Option<V2Store>> {
+    let names = fs::read_dir(dir).map_err(|error| anyhow!("{}: {error}", dir.display()))?;
     let mut found: Vec<_> = names
         .flatten()
         .filter_map(|entry| {
@@ -122,18 +123,17 @@ pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
                     learners: votes.unwrap_or_default().learners,
                 }));
             }
-            Err(why) => refused = refused.or(Some(format!("{}: {why}", path.display()))),
+            Err(why) => refused = refused.or(Some(anyhow!("{}: {why}", path.display()))),
         }
     }
     refused.map_or(Ok(None), Err)
 }
 
-fn read_snapshot(path: &Path) -> Result<Snapshot, String> {
-    let bytes = fs::read(path).map_err(|error| error.to_string())?;
-    let file =
-        SnapshotFile::decode(bytes::Bytes::from(bytes)).map_err(|error| error.to_string())?;
+fn read_snapshot(path: &Path) -> anyhow::Result<Snapshot> {
+    let bytes = fs::read(path)?;
+    let file = SnapshotFile::decode(bytes::Bytes::from(bytes))?;
     if crc32c::crc32c(&file.data) != file.crc {
-        return Err("this snapshot file is damaged".to_owned());
+        bail!("this snapshot file is damaged");
     }
-    Snapshot::decode(file.data).map_err(|error| error.to_string())
+    Snapshot::decode(file.data).map_err(anyhow::Error::from)
 }

@@ -11,6 +11,7 @@ use super::{
     source::{EntryId, EtcdMember, are_newer, files, stamps},
     trace::Trace,
 };
+use anyhow::anyhow;
 use std::path::Path;
 use sternpost_raft::LogReader;
 
@@ -76,13 +77,13 @@ pub fn find_divergence(
     source: &EtcdMember,
     state: &Path,
     known: Option<TakeoverNote>,
-) -> Result<Divergence, String> {
+) -> anyhow::Result<Divergence> {
     let now = stamps(source)?;
     if known.as_ref().is_some_and(|note| note.is_of(&now)) {
         return Ok(Divergence::unchanged(None));
     }
     let last = known.map(|note| note.last);
-    let log = files(&source.wal).map_err(|error| format!("{}: {error}", source.wal.display()))?;
+    let log = files(&source.wal).map_err(|error| anyhow!("{}: {error}", source.wal.display()))?;
     if log.is_empty() {
         // There is no etcd log, so etcd has not run with this log directory. It may still have run
         // with another `--wal-dir`.
@@ -122,8 +123,8 @@ struct Logs {
 }
 
 impl Logs {
-    fn read(source: &EtcdMember, last: Option<EntryId>) -> Result<Self, String> {
-        let mut reader = LogReader::open(&source.wal).map_err(|error| error.to_string())?;
+    fn read(source: &EtcdMember, last: Option<EntryId>) -> anyhow::Result<Self> {
+        let mut reader = LogReader::open(&source.wal)?;
         let ours = Traces::of_ours(&mut reader)?;
         let begins = last.map_or(ours.first, |last| last.index.min(ours.first));
         let log = EtcdLog::read(&source.wal, begins.saturating_sub(1), u64::MAX, &mut |_| {})?;
@@ -157,12 +158,12 @@ impl Logs {
 }
 
 /// Fails if the database is ahead of the raft log in this directory.
-fn check_database(source: &EtcdMember, last: EntryId) -> Result<(), String> {
+fn check_database(source: &EtcdMember, last: EntryId) -> anyhow::Result<()> {
     let path = source.snap.join("db");
     if Database::open(&path)?.index <= last.index {
         return Ok(());
     }
-    Err(format!(
+    Err(anyhow!(
         "etcd has written to {} since it was taken over, but {} does not hold its raft log: was --wal-dir changed?",
         path.display(),
         source.wal.display()
@@ -178,21 +179,20 @@ struct Traces {
 }
 
 impl Traces {
-    fn of_ours(reader: &mut LogReader) -> Result<Self, String> {
+    fn of_ours(reader: &mut LogReader) -> anyhow::Result<Self> {
         let (first, mut all) = (reader.range().start, Vec::new());
-        let read = reader.each(&mut |entry| all.push(Trace::of_ours(&entry)));
-        read.map_err(|error| error.to_string())?;
+        reader.each(&mut |entry| all.push(Trace::of_ours(&entry)))?;
         Ok(Self { first, all })
     }
 
-    fn of_etcd(log: &EtcdLog) -> Result<Self, String> {
+    fn of_etcd(log: &EtcdLog) -> anyhow::Result<Self> {
         let traces = log.positions.from(0).map(|(_, position)| {
             let entry = log.entry(position)?;
             Ok(Trace::of_etcd(&entry))
         });
         Ok(Self {
             first: log.positions.first(),
-            all: traces.collect::<Result<_, String>>()?,
+            all: traces.collect::<anyhow::Result<_>>()?,
         })
     }
 

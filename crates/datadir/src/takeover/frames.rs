@@ -10,6 +10,7 @@
 //! A crash can interrupt the last write. That write was never synced and so never acknowledged, and
 //! the reader drops it. Damage anywhere else is an error.
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use prost::{Message as _, encoding::decode_varint};
 use std::{
@@ -94,8 +95,8 @@ enum Extent {
 
 impl Frames {
     /// Opens a file. `crc` is the checksum at the end of the previous file, or 0 for the first one.
-    pub fn open(path: PathBuf, crc: u32, is_last: bool) -> Result<Self, String> {
-        let path_error = |error: io::Error| format!("{}: {error}", path.display());
+    pub fn open(path: PathBuf, crc: u32, is_last: bool) -> anyhow::Result<Self> {
+        let path_error = |error: io::Error| anyhow!("{}: {error}", path.display());
         let file = fs::File::open(&path).map_err(path_error)?;
         let bytes = file.metadata().map_err(path_error)?.len();
         let mut end = [0; LENGTH_BYTES as usize];
@@ -125,11 +126,11 @@ impl Frames {
 
     /// Returns the next record, or `None` after the last one. `entry` is the index of the last
     /// entry that was read.
-    pub fn next(&mut self, entry: u64) -> Result<Option<LocatedRecord>, String> {
+    pub fn next(&mut self, entry: u64) -> anyhow::Result<Option<LocatedRecord>> {
         let next = self.next_record(entry);
-        next.map_err(|error| format!("{}: {error}", self.path.display()))?
+        next.map_err(|error| anyhow!("{}: {error}", self.path.display()))?
             .map_err(|Damaged| {
-                format!(
+                anyhow!(
                     "{} is damaged at byte {}: restore this member from a snapshot, or remove it from its cluster and \
                      add it again with an empty data directory",
                     self.path.display(),
@@ -348,8 +349,8 @@ fn chained(crc: u32, record: &Record) -> Option<u32> {
 }
 
 /// Reads the record at `offset` again.
-pub fn read_again(path: &Path, file: &fs::File, offset: u64) -> Result<Record, String> {
-    let path_error = |error: io::Error| format!("{}: {error}", path.display());
+pub fn read_again(path: &Path, file: &fs::File, offset: u64) -> anyhow::Result<Record> {
+    let path_error = |error: io::Error| anyhow!("{}: {error}", path.display());
     let mut length = [0; LENGTH_BYTES as usize];
     file.read_exact_at(&mut length, offset)
         .map_err(path_error)?;
@@ -366,6 +367,6 @@ pub fn read_again(path: &Path, file: &fs::File, offset: u64) -> Result<Record, S
 }
 
 /// Decodes a message. `what` names it in the error.
-pub fn decode<T: prost::Message + Default>(what: &str, data: &[u8]) -> Result<T, String> {
-    T::decode(data).map_err(|error| format!("{what} can't be read: {error}"))
+pub fn decode<T: prost::Message + Default>(what: &str, data: &[u8]) -> anyhow::Result<T> {
+    T::decode(data).map_err(|error| anyhow!("{what} can't be read: {error}"))
 }

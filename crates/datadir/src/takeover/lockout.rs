@@ -14,6 +14,7 @@ use super::{
     source::{EntryId, LOCKED, etcd_name, files},
     trace::Trace,
 };
+use anyhow::anyhow;
 use std::{
     fs::{self, File},
     io,
@@ -35,8 +36,8 @@ pub struct Lockout {
 impl Lockout {
     /// Returns `None` if `wal` has no log that etcd could start on. Locks at once if our log, which
     /// must not be open, shows that a client has written or may have.
-    pub fn arm(member: &Path, wal: &Path) -> Result<Option<Self>, String> {
-        let log = files(wal).map_err(|error| format!("{}: {error}", wal.display()))?;
+    pub fn arm(member: &Path, wal: &Path) -> anyhow::Result<Option<Self>> {
+        let log = files(wal).map_err(|error| anyhow!("{}: {error}", wal.display()))?;
         if log.iter().all(|file| is_locked(file)) {
             return Ok(None);
         }
@@ -47,16 +48,15 @@ impl Lockout {
             last: note.as_ref().map(|note| note.last).unwrap_or_default(),
             is_armed: AtomicBool::new(true),
         };
-        let mut ours = LogReader::open(wal).map_err(|error| error.to_string())?;
+        let mut ours = LogReader::open(wal)?;
         // An earlier version may have acknowledged and purged writes without locking.
         let mut is_due =
             ours.range().start > lockout.last.index + 1 && !note.is_some_and(|note| note.locks_out);
-        ours.each(&mut |entry| is_due = is_due || lockout.is_write(&entry))
-            .map_err(|error| error.to_string())?;
+        ours.each(&mut |entry| is_due = is_due || lockout.is_write(&entry))?;
         let is_partial =
             log.iter().any(|file| is_locked(file)) || placeholder::etcd_database(member).is_none();
         if is_due || is_partial {
-            lockout.lock().map_err(|error| error.to_string())?;
+            lockout.lock()?;
         }
         Ok(Some(lockout))
     }

@@ -5,6 +5,7 @@ use super::{
     positions::{Position, Positions},
     source::{EntryId, files, number},
 };
+use anyhow::{anyhow, bail};
 use prost::Message as _;
 use std::{
     fs,
@@ -46,7 +47,7 @@ impl EtcdLog {
         after: u64,
         members_after: u64,
         on_progress: &mut dyn FnMut(u64),
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let needed = after.min(members_after);
         let files = needed_files(dir, needed)?;
         let begins = files.first().and_then(|path| number(path, 1));
@@ -68,7 +69,7 @@ impl EtcdLog {
             while let Some(found) = frames.next(scan.positions.last())? {
                 let position = (number, found.offset);
                 let taken = scan.take(found.record.r#type, &found.record.data, position);
-                taken.map_err(|what| format!("{}: {what}", path.display()))?;
+                taken.map_err(|what| anyhow!("{}: {what}", path.display()))?;
             }
             crc = frames.crc();
             on_progress(frames.bytes());
@@ -77,28 +78,28 @@ impl EtcdLog {
     }
 
     /// Reads an entry again.
-    pub fn entry(&self, position: &Position) -> Result<Entry, String> {
+    pub fn entry(&self, position: &Position) -> anyhow::Result<Entry> {
         let (path, file) = &self.files[position.file];
         let record = read_again(path, file, position.offset)?;
         let entry = decode::<Entry>("an entry", &record.data);
-        entry.map_err(|what| format!("{}: {what}", path.display()))
+        entry.map_err(|what| anyhow!("{}: {what}", path.display()))
     }
 
     /// The checksum of the whole log up to an entry. The checksum identifies the log: a different
     /// log has a different checksum at the same entry.
-    fn checksum(&self, position: &Position) -> Result<u32, String> {
+    fn checksum(&self, position: &Position) -> anyhow::Result<u32> {
         let (path, file) = &self.files[position.file];
         read_again(path, file, position.offset).map(|record| record.crc)
     }
 
     /// The last entry.
-    pub fn last(&self) -> Result<EntryId, String> {
+    pub fn last(&self) -> anyhow::Result<EntryId> {
         self.last_at(self.positions.last())
     }
 
     /// The entry with this index. If it came with a snapshot, its checksum is unknown and reported
     /// as 0.
-    pub fn last_at(&self, index: u64) -> Result<EntryId, String> {
+    pub fn last_at(&self, index: u64) -> anyhow::Result<EntryId> {
         let position = self.positions.at(index);
         Ok(EntryId {
             term: self.positions.term_at(index).unwrap_or_default(),
@@ -108,7 +109,7 @@ impl EtcdLog {
     }
 
     /// Whether the log contains this entry. An entry that has been purged counts as contained.
-    pub fn holds(&self, last: &EntryId) -> Result<bool, String> {
+    pub fn holds(&self, last: &EntryId) -> anyhow::Result<bool> {
         match last.index < self.positions.first() {
             true => Ok(true),
             false => Ok(self.last_at(last.index)? == *last),
@@ -122,8 +123,8 @@ impl EtcdLog {
 }
 
 /// The files that contain the entries after `after`, in order.
-fn needed_files(dir: &Path, after: u64) -> Result<Vec<PathBuf>, String> {
-    let wrong = |what: &dyn std::fmt::Display| format!("{}: {what}", dir.display());
+fn needed_files(dir: &Path, after: u64) -> anyhow::Result<Vec<PathBuf>> {
+    let wrong = |what: &dyn std::fmt::Display| anyhow!("{}: {what}", dir.display());
     let mut files = files(dir).map_err(|error| wrong(&error))?;
     let begins = |path: &PathBuf| number(path, 1).unwrap_or_default();
     let first = files
@@ -155,12 +156,12 @@ struct Scan {
 }
 
 impl Scan {
-    fn take(&mut self, kind: i64, data: &[u8], location: (usize, u64)) -> Result<(), String> {
+    fn take(&mut self, kind: i64, data: &[u8], location: (usize, u64)) -> anyhow::Result<()> {
         match kind {
             kind::METADATA => {
                 let metadata = decode::<Metadata>("the metadata of the log", data)?;
                 if self.metadata.as_ref().is_some_and(|own| *own != metadata) {
-                    return Err("this file belongs to the log of another member".to_owned());
+                    bail!("this file belongs to the log of another member");
                 }
                 self.metadata = Some(metadata);
                 Ok(())
@@ -171,7 +172,7 @@ impl Scan {
                     && (entry.r#type == EntryType::EntryNormal as i32 || !entry.data.is_empty());
                 match is_whole && entry.term > 0 && (1..=LAST_INDEX).contains(&entry.index) {
                     true => self.take_entry(entry, location),
-                    false => Err("an entry is invalid".to_owned()),
+                    false => Err(anyhow!("an entry is invalid")),
                 }
             }
             kind::STATE => {
@@ -182,24 +183,24 @@ impl Scan {
                 let entry = Entry::decode(data).map_or(true, |entry| !entry.data.is_empty());
                 match self.state.term > 0 && !entry {
                     true => Ok(()),
-                    false => Err("the raft hard state is invalid".to_owned()),
+                    false => Err(anyhow!("the raft hard state is invalid")),
                 }
             }
             kind::SNAPSHOT => {
                 let SnapshotMark { index, term } = decode("a snapshot", data)?;
                 if index > LAST_INDEX {
-                    return Err("a snapshot record is invalid".to_owned());
+                    bail!("a snapshot record is invalid");
                 }
                 self.snapshot = Some(LogMark { term, index });
                 self.receive();
                 Ok(())
             }
             kind::CHECKSUM => Ok(()),
-            unknown => Err(format!("unknown record type {unknown}")),
+            unknown => Err(anyhow!("unknown record type {unknown}")),
         }
     }
 
-    fn take_entry(&mut self, entry: Entry, (file, offset): (usize, u64)) -> Result<(), String> {
+    fn take_entry(&mut self, entry: Entry, (file, offset): (usize, u64)) -> anyhow::Result<()> {
         let (term, index) = (entry.term, entry.index);
         // An entry from a new leader replaces all earlier-written entries with the same or a higher
         // index.
@@ -227,7 +228,7 @@ impl Scan {
             self.positions.begin(LogMark { term, index });
         } else if !self.positions.push(index, position) {
             let last = self.positions.last();
-            return Err(format!("entry {index} follows entry {last}"));
+            bail!("entry {index} follows entry {last}");
         }
         if index > self.members_after && super::members::affects_members(&entry) {
             // Copy the data, because the record's buffer may be far larger.
@@ -250,16 +251,13 @@ impl Scan {
         }
     }
 
-    fn end(self, dir: &Path, files: Vec<PathBuf>, begins: u64) -> Result<EtcdLog, String> {
+    fn end(self, dir: &Path, files: Vec<PathBuf>, begins: u64) -> anyhow::Result<EtcdLog> {
         let Some(metadata) = self.metadata else {
-            return Err(format!(
-                "{} contains no readable etcd raft log",
-                dir.display()
-            ));
+            bail!("{} contains no readable etcd raft log", dir.display());
         };
         let open = |path: PathBuf| match fs::File::open(&path) {
             Ok(file) => Ok((path, file)),
-            Err(error) => Err(format!("{}: {error}", path.display())),
+            Err(error) => Err(anyhow!("{}: {error}", path.display())),
         };
         Ok(EtcdLog {
             dir: dir.to_owned(),

@@ -10,6 +10,7 @@
 
 use super::{frames::decode, request};
 use crate::snapshot::File;
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use prost::Message as _;
 use serde::Deserialize;
@@ -92,7 +93,7 @@ fn conf_change(entry: &Entry) -> Option<ConfChange> {
 
 impl Members {
     /// The list from the database of etcd 3.6 or newer.
-    pub fn of_database(file: &File) -> Result<Self, String> {
+    pub fn of_database(file: &File) -> anyhow::Result<Self> {
         let mut members = Self::default();
         file.each(b"members", &mut |key, value| {
             members.known.insert(id(key)?, member(value)?);
@@ -142,11 +143,11 @@ impl Members {
 
     /// The list from a v2 store in JSON, whose snapshot has these learners in raft's configuration.
     /// Fails if clients have written keys through the v2 API.
-    pub fn of_v2(store: &[u8], learners: &[u64]) -> Result<Self, String> {
+    pub fn of_v2(store: &[u8], learners: &[u64]) -> anyhow::Result<Self> {
         let store: Value = serde_json::from_slice(store).map_err(|error| parse_error(&error))?;
         let root = &store["Root"];
         if children(root, &V2_KEYSPACE).next().is_some() {
-            return Err(request::V2_KEYS.to_owned());
+            bail!(request::V2_KEYS);
         }
         let mut members = Self::default();
         for (name, node) in children(root, &MEMBERS) {
@@ -167,7 +168,7 @@ impl Members {
 
     /// Applies an entry for which [`affects_members`] is true. Returns false if, by etcd's rules,
     /// the entry changes nothing.
-    pub fn apply(&mut self, entry: &Entry, learners_max: u64) -> Result<bool, String> {
+    pub fn apply(&mut self, entry: &Entry, learners_max: u64) -> anyhow::Result<bool> {
         match entry.r#type() {
             EntryType::EntryNormal => {
                 let published = request::published_attributes(&entry.data);
@@ -179,7 +180,7 @@ impl Members {
                 let change: ConfChange = decode("a membership change", &entry.data)?;
                 self.change(&change, learners_max)
             }
-            EntryType::EntryConfChangeV2 => Err(format!(
+            EntryType::EntryConfChangeV2 => Err(anyhow!(
                 "entry {} contains a membership change of an unsupported kind",
                 entry.index
             )),
@@ -193,8 +194,8 @@ impl Members {
         &mut self,
         entry: &Entry,
         learners_max: u64,
-        stored: impl Fn() -> Result<Self, String>,
-    ) -> Result<(), String> {
+        stored: impl Fn() -> anyhow::Result<Self>,
+    ) -> anyhow::Result<()> {
         if let Some(id) = promoted_member(entry)
             && let Some(known) = self.known.get_mut(&id).filter(|known| known.is_mislisted)
             && stored()?.voters().contains(&id)
@@ -221,7 +222,7 @@ impl Members {
         self.known.get(&id).is_some_and(|known| known.is_learner)
     }
 
-    fn change(&mut self, change: &ConfChange, learners_max: u64) -> Result<bool, String> {
+    fn change(&mut self, change: &ConfChange, learners_max: u64) -> anyhow::Result<bool> {
         let id = change.node_id;
         if self.removed.contains(&id) {
             return Ok(false);
@@ -351,18 +352,18 @@ fn children<'a>(root: &'a Value, path: &[&str]) -> impl Iterator<Item = (&'a Str
     node["Children"].as_object().into_iter().flatten()
 }
 
-fn member(json: &[u8]) -> Result<Member, String> {
+fn member(json: &[u8]) -> anyhow::Result<Member> {
     serde_json::from_slice(json).map_err(|error| parse_error(&error))
 }
 
-fn id(hex: &[u8]) -> Result<u64, String> {
+fn id(hex: &[u8]) -> anyhow::Result<u64> {
     let text = std::str::from_utf8(hex).ok();
     let id = text.and_then(|text| u64::from_str_radix(text, 16).ok());
-    id.ok_or_else(|| "a member ID is not a number".to_owned())
+    id.ok_or_else(|| anyhow!("a member ID is not a number"))
 }
 
-fn parse_error(error: &serde_json::Error) -> String {
-    format!("the member list can't be read: {error}")
+fn parse_error(error: &serde_json::Error) -> anyhow::Error {
+    anyhow!("the member list can't be read: {error}")
 }
 
 #[cfg(test)]

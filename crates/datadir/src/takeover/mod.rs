@@ -45,6 +45,7 @@ mod source;
 mod trace;
 mod voters;
 
+use anyhow::{anyhow, bail};
 use database::{Database, v2_store};
 use log::EtcdLog;
 use members::Members;
@@ -67,13 +68,19 @@ pub use received::build_received;
 pub use request::{Translator, decode_request, writes_v2_key};
 pub use source::{EntryId, EtcdMember, FileStamp, files as log_files, stamps};
 
-/// Part of the error for the data of a removed member.
-pub(crate) const WAS_REMOVED: &str = "was removed from its cluster";
 /// The size limit for already applied entries, which our log keeps only so that lagging members can
 /// catch up.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 /// Entries are appended to our log in batches of this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// A failure of [`take_over`] that a caller may be able to resolve.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TakeoverError {
+    /// etcd's data belongs to a removed member, which has this ID.
+    #[error("member {0:x} was removed from its cluster: add it again with an empty data directory")]
+    Removed(u64),
+}
 
 /// The paths of the new store and raft log.
 pub struct Target<'a> {
@@ -93,7 +100,7 @@ pub fn take_over(
     config: &Config,
     source: &EtcdMember,
     target: &Target<'_>,
-) -> Result<EntryId, String> {
+) -> anyhow::Result<EntryId> {
     let found = EtcdData::read(config, source)?;
     found.check()?;
     found.check_voters(config)?;
@@ -108,7 +115,7 @@ pub fn take_over(
         open_files_max: descriptors::tables_max(),
         ..StorageOptions::at(target.state)
     };
-    let store = Importer::resume(&storage).map_err(|error| error.to_string())?;
+    let store = Importer::resume(&storage)?;
     if let Some(store) = store {
         if let Some(revision) = store.kept() {
             tracing::info!(revision, "resuming an interrupted takeover");
@@ -135,7 +142,7 @@ struct EtcdData {
 }
 
 impl EtcdData {
-    fn read(config: &Config, source: &EtcdMember) -> Result<Self, String> {
+    fn read(config: &Config, source: &EtcdMember) -> anyhow::Result<Self> {
         let mut database = Database::open(&source.snap.join("db"))?;
         let (mut log, mut v2) = Self::read_log(config, source, &database)?;
         if let Some(received) = log.received
@@ -152,13 +159,13 @@ impl EtcdData {
                 (Members::of_v2(&store.json, &store.learners)?, store.index)
             }
             Some(store) => {
-                return Err(format!(
+                bail!(
                     "etcd's newest readable snapshot file ends with entry {}, and its raft log in {} begins with {}: \
                      the member list can't be determined; restore this member from a snapshot",
                     store.index,
                     log.dir().display(),
                     log.begins
-                ));
+                );
             }
             None if !database.has_membership && log.begins <= 1 => (Members::default(), 0),
             None => (stored_members(&database, &log)?, applied.index),
@@ -180,7 +187,7 @@ impl EtcdData {
         config: &Config,
         source: &EtcdMember,
         database: &Database,
-    ) -> Result<(EtcdLog, Option<database::V2Store>), String> {
+    ) -> anyhow::Result<(EtcdLog, Option<database::V2Store>)> {
         let v2 = match database.has_membership {
             true => None,
             false => v2_store(&source.snap, database.index)?,
@@ -201,25 +208,23 @@ impl EtcdData {
     }
 
     /// Rejects the data of a removed member, and data without a member list.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> anyhow::Result<()> {
         let own = self.log.identity.member_id;
         if self.members.is_removed(own) {
-            return Err(format!(
-                "member {own:x} {WAS_REMOVED}: add it again with an empty data directory"
-            ));
+            bail!(TakeoverError::Removed(own));
         }
         if self.members.is_empty() && self.applied.index > 0 {
-            return Err(format!(
+            bail!(
                 "{} contains no member list: restore this member from a snapshot",
                 self.log.dir().display()
-            ));
+            );
         }
         Ok(())
     }
 
     /// Rejects a log that ends during a change of voters, unless this member is about to become the
     /// only voter anyway.
-    fn check_voters(&self, config: &Config) -> Result<(), String> {
+    fn check_voters(&self, config: &Config) -> anyhow::Result<()> {
         if config.force_new_cluster {
             return Ok(());
         }
@@ -231,12 +236,11 @@ impl EtcdData {
 
     /// Writes our raft log. It holds the entries that the store lacks, and those that other members
     /// may lack.
-    fn write_log(&self, config: &Config, target: &Target<'_>) -> Result<(), String> {
-        let text = |error: sternpost_raft::OpenError| error.to_string();
+    fn write_log(&self, config: &Config, target: &Target<'_>) -> anyhow::Result<()> {
         let (translator, mut members) = (Translator::of(config), self.members.clone());
         let positions = &self.log.positions;
         let before = self.first_kept(target.replaced.end);
-        let mut log = LogBuilder::begin(target.wal, self.log.identity, before).map_err(text)?;
+        let mut log = LogBuilder::begin(target.wal, self.log.identity, before)?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for (index, position) in positions.from(before.index + 1) {
             let entry = self.log.entry(position)?;
@@ -258,11 +262,11 @@ impl EtcdData {
                 payload: Some(payload),
             });
             if bytes >= BATCH_BYTES_MAX {
-                log.append(std::mem::take(&mut batch)).map_err(text)?;
+                log.append(std::mem::take(&mut batch))?;
                 bytes = 0;
             }
         }
-        log.append(batch).map_err(text)?;
+        log.append(batch)?;
         let (term, voted_for) = match self.vote() {
             // If the replaced log has a newer term, keep its term and vote. Otherwise this member
             // could vote twice in one term, and two leaders could be elected.
@@ -272,7 +276,7 @@ impl EtcdData {
             vote => vote,
         };
         log.finish(term, voted_for, Some(self.committed()))
-            .map_err(text)
+            .map_err(anyhow::Error::from)
     }
 
     /// Chooses where our log begins, and returns the entry directly before that point. The log must
@@ -351,7 +355,7 @@ impl EtcdData {
 }
 
 /// The member list in the database.
-fn stored_members(database: &Database, log: &EtcdLog) -> Result<Members, String> {
+fn stored_members(database: &Database, log: &EtcdLog) -> anyhow::Result<Members> {
     let mut members = Members::of_database(&database.file)?;
     let entries = log.member_entries.iter();
     members.confirm_promotions(entries.filter(|entry| entry.index <= database.index));
@@ -359,14 +363,14 @@ fn stored_members(database: &Database, log: &EtcdLog) -> Result<Members, String>
 }
 
 /// The last entry that is applied in the database, with its term. etcd's log must contain it.
-fn applied(database: &Database, log: &EtcdLog) -> Result<LogMark, String> {
+fn applied(database: &Database, log: &EtcdLog) -> anyhow::Result<LogMark> {
     let (index, last) = (database.index, log.positions.last());
     let dir = log.dir().display();
     if index > last {
-        return Err(format!(
+        bail!(
             "etcd's database holds {index} entries, but its raft log in {dir} ends after {last}: they do not belong \
              together, or the end of the log is lost; restore this member from a snapshot"
-        ));
+        );
     }
     let begins = log
         .positions
@@ -374,10 +378,10 @@ fn applied(database: &Database, log: &EtcdLog) -> Result<LogMark, String> {
         .next()
         .map_or(last, |(first, _)| first - 1);
     if index < begins {
-        return Err(format!(
+        bail!(
             "etcd's database holds {index} entries, but its raft log in {dir} begins after {begins}: they do not belong \
              together; restore this member from a snapshot"
-        ));
+        );
     }
     let term = match index {
         0 => Some(0),
@@ -385,13 +389,13 @@ fn applied(database: &Database, log: &EtcdLog) -> Result<LogMark, String> {
     };
     match term {
         Some(term) => Ok(LogMark { term, index }),
-        None => Err(format!(
+        None => Err(anyhow!(
             "etcd's raft log in {dir} does not contain the term of entry {index}"
         )),
     }
 }
 
-fn command(translator: &Translator, entry: &Entry) -> Result<Payload, String> {
+fn command(translator: &Translator, entry: &Entry) -> anyhow::Result<Payload> {
     use prost::Message as _;
     if entry.data.is_empty() {
         return Ok(Payload::Blank(Blank {}));

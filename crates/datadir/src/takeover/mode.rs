@@ -2,6 +2,7 @@
 //! ends, it is renamed to `member/mixed.ended`. `member/mixed.diverged` keeps a member from starting.
 
 use super::{lockout, placeholder};
+use anyhow::anyhow;
 use std::{
     fs::{self, File},
     io::{self, Write as _},
@@ -34,7 +35,7 @@ impl ModeFile {
     }
 
     /// The mode; `None` if the cluster has only Sternpost members.
-    pub fn read(&self) -> Result<Option<StoredMode>, String> {
+    pub fn read(&self) -> anyhow::Result<Option<StoredMode>> {
         match fs::read(&self.path) {
             Ok(text) if text == b"undecided\n" => Ok(Some(StoredMode::Undecided)),
             Ok(_) => Ok(Some(StoredMode::Mixed)),
@@ -45,7 +46,7 @@ impl ModeFile {
 
     /// Whether the member has been in mixed mode since its takeover. Its etcd files then end at
     /// another entry than those of the other members.
-    pub fn has_been_mixed(&self) -> Result<bool, String> {
+    pub fn has_been_mixed(&self) -> anyhow::Result<bool> {
         let has_ended = self.ended().try_exists();
         Ok(has_ended.map_err(|error| self.error(&error))?
             || self.read()? == Some(StoredMode::Mixed))
@@ -64,9 +65,9 @@ impl ModeFile {
     }
 
     /// Fails with the message of [`Self::mark_diverged`], if that was called.
-    pub fn check_not_diverged(&self) -> Result<(), String> {
+    pub fn check_not_diverged(&self) -> anyhow::Result<()> {
         match fs::read_to_string(self.diverged()) {
-            Ok(message) if !message.is_empty() => Err(message),
+            Ok(message) if !message.is_empty() => Err(anyhow!(message)),
             _ => Ok(()),
         }
     }
@@ -81,7 +82,7 @@ impl ModeFile {
 
     /// Sets the mode durably. For [`StoredMode::Mixed`], locks etcd out first: on its old files, it
     /// would have forgotten the votes and acknowledgements that this member is about to send.
-    pub fn write(&self, mode: Option<StoredMode>) -> Result<(), String> {
+    pub fn write(&self, mode: Option<StoredMode>) -> anyhow::Result<()> {
         let written = match mode {
             Some(StoredMode::Undecided) => self.replace("undecided\n"),
             Some(StoredMode::Mixed) => {
@@ -107,7 +108,7 @@ impl ModeFile {
         fs::rename(unfinished, &self.path)
     }
 
-    fn error(&self, error: &io::Error) -> String {
-        format!("{}: {error}", self.path.display())
+    fn error(&self, error: &io::Error) -> anyhow::Error {
+        anyhow!("{}: {error}", self.path.display())
     }
 }

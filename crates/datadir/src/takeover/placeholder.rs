@@ -109,13 +109,13 @@ fn write(path: &Path, dir: &Path) -> io::Result<()> {
 
 /// Versions without placeholders would try to read the text as a database, unless the takeover note
 /// says that the file is unchanged.
-fn record_in_note(member: &Path, wal: &Path) -> Result<(), String> {
+fn record_in_note(member: &Path, wal: &Path) -> anyhow::Result<()> {
     let files = stamps(&EtcdMember {
         snap: member.join("snap"),
         wal: wal.to_owned(),
     })?;
     TakeoverNote::update(&TakeoverNote::path_in(member), |note| note.files = files)
-        .map_err(|error| error.to_string())
+        .map_err(anyhow::Error::from)
 }
 
 fn in_place(member: &Path) -> PathBuf {
@@ -158,7 +158,10 @@ mod tests {
         install(dir.path(), dir.path());
         remove(dir.path()).unwrap();
         assert_eq!(etcd_database(dir.path()), None);
-        let refused = snapshot::File::open(&in_place(dir.path())).err().unwrap();
+        let refused = snapshot::File::open(&in_place(dir.path()))
+            .err()
+            .unwrap()
+            .to_string();
         assert!(refused.contains("etcdctl snapshot save"), "{refused}");
     }
 

@@ -1,17 +1,18 @@
 //! The stores of a member whose data comes from a running etcd, and not from etcd's files.
 
 use super::{database::Database, members::Members};
+use anyhow::bail;
 use std::path::Path;
 use sternpost_process::{descriptors, progress::Progress};
 use sternpost_proto::etcdlog::Snapshot;
 use sternpost_storage::{Importer, LogMark, StorageOptions, TakeoverTerms};
 
-fn create(dir: &Path) -> Result<Importer, String> {
+fn create(dir: &Path) -> anyhow::Result<Importer> {
     let storage = StorageOptions {
         open_files_max: descriptors::tables_max(),
         ..StorageOptions::for_import(dir)
     };
-    Importer::create(&storage).map_err(|error| error.to_string())
+    Importer::create(&storage).map_err(anyhow::Error::from)
 }
 
 fn terms(term: u64) -> TakeoverTerms {
@@ -23,24 +24,24 @@ fn terms(term: u64) -> TakeoverTerms {
 
 /// Builds the store from before etcd's first entry in `dir`. That entry has index 1, so the store
 /// has applied index 0.
-pub(crate) fn build_empty(dir: &Path) -> Result<(), String> {
+pub(crate) fn build_empty(dir: &Path) -> anyhow::Result<()> {
     let (mut store, applied) = (create(dir)?, LogMark::default());
     store.mark_digest_local(terms(0));
     let finished = store.finish((-1, -1), applied, &Members::default().stored(applied));
-    finished.map(drop).map_err(|error| error.to_string())
+    finished.map(drop).map_err(anyhow::Error::from)
 }
 
 /// Builds a store in `dir` from a snapshot that an etcd leader has sent: its description, and the
 /// database in the file `database`.
-pub fn build_received(snapshot: &Snapshot, database: &Path, dir: &Path) -> Result<(), String> {
+pub fn build_received(snapshot: &Snapshot, database: &Path, dir: &Path) -> anyhow::Result<()> {
     let database = Database::open(database)?;
     let metadata = snapshot.metadata.clone().unwrap_or_default();
     let (term, index) = (metadata.term, metadata.index);
     if database.index > index {
-        return Err(format!(
+        bail!(
             "the snapshot ends with entry {index}, but its database with entry {}",
             database.index
-        ));
+        );
     }
     let members = match database.has_membership {
         true => Members::of_database(&database.file)?,

@@ -1,6 +1,7 @@
 //! Translates the request in an etcd log entry into our command.
 
 use crate::names;
+use anyhow::bail;
 use aws_lc_rs::digest;
 use base64::{
     Engine as _, alphabet,
@@ -55,11 +56,11 @@ impl Translator {
     }
 
     /// The command for the request in the entry `index`, or `None` if the request has no effect.
-    pub fn command(&self, index: u64, data: &Bytes) -> Result<Option<Command>, String> {
+    pub fn command(&self, index: u64, data: &Bytes) -> anyhow::Result<Option<Command>> {
         let Some(request) = decode_request(data) else {
-            return Err(format!(
+            bail!(
                 "entry {index} contains an unknown request: was it written by a version of etcd after 3.7?"
-            ));
+            );
         };
         let id = id(&request);
         let header = request.header.unwrap_or_default();
@@ -78,7 +79,7 @@ impl Translator {
         }))
     }
 
-    fn verb(&self, entry: &[u8], request: Request) -> Result<Option<Verb>, String> {
+    fn verb(&self, entry: &[u8], request: Request) -> anyhow::Result<Option<Verb>> {
         Ok(match request {
             Request::V2(request) => v2(&request)?,
             Request::Put(request) => Some(Verb::Put(request)),
@@ -264,12 +265,12 @@ pub fn writes_v2_key(request: &V2Request) -> bool {
     ["PUT", "POST"].contains(&&*request.method) && request.path.starts_with("/1/")
 }
 
-fn v2(request: &V2Request) -> Result<Option<Verb>, String> {
+fn v2(request: &V2Request) -> anyhow::Result<Option<Verb>> {
     if request.method != "PUT" && request.method != "POST" {
         return Ok(None);
     }
     if writes_v2_key(request) {
-        return Err(V2_KEYS.to_owned());
+        bail!(V2_KEYS);
     }
     if request.path == "/0/version" {
         let version = request.val.clone();
@@ -295,7 +296,7 @@ mod tests {
     use prost::Message as _;
     use sternpost_proto::etcdserverpb::{AuthUserAddRequest, LeaseGrantRequest};
 
-    fn command(request: Request) -> Result<Option<Verb>, String> {
+    fn command(request: Request) -> anyhow::Result<Option<Verb>> {
         let request = InternalRaftRequest {
             request: Some(request),
             ..InternalRaftRequest::default()
@@ -326,8 +327,8 @@ mod tests {
             ..MemberAttributes::default()
         });
         assert_eq!(
-            command(Request::V2(published.clone())),
-            Ok(Some(expected.clone()))
+            command(Request::V2(published.clone())).unwrap(),
+            Some(expected.clone())
         );
         // etcd 3.4 stores the v2 request without an enclosing request.
         let translator = Translator::of(&Config::default());
@@ -336,8 +337,10 @@ mod tests {
         assert_eq!(found.verb, Some(expected));
         assert_eq!(published_attributes(&bare).unwrap().0, 10);
         assert_eq!(
-            command(Request::V2(v2_request("/1/key", "v"))),
-            Err(V2_KEYS.to_owned())
+            command(Request::V2(v2_request("/1/key", "v")))
+                .unwrap_err()
+                .to_string(),
+            V2_KEYS
         );
     }
 
@@ -358,6 +361,7 @@ mod tests {
             translator
                 .command(7, &unknown)
                 .unwrap_err()
+                .to_string()
                 .contains("entry 7")
         );
     }
@@ -365,9 +369,9 @@ mod tests {
     #[test]
     fn translation_is_deterministic() {
         let ttl = |ttl| Request::LeaseGrant(LeaseGrantRequest { ttl, id: 5 });
-        let granted = |ttl_secs| Ok(Some(Verb::LeaseGrant(LeaseGrant { id: 5, ttl_secs })));
-        assert_eq!(command(ttl(1)), granted(2));
-        assert_eq!(command(ttl(60)), granted(60));
+        let granted = |ttl_secs| Some(Verb::LeaseGrant(LeaseGrant { id: 5, ttl_secs }));
+        assert_eq!(command(ttl(1)).unwrap(), granted(2));
+        assert_eq!(command(ttl(60)).unwrap(), granted(60));
         let user = || {
             Request::AuthUserAdd(AuthUserAddRequest {
                 name: "ann".to_owned(),

@@ -2,6 +2,7 @@
 //! starts again, it compares these values with the recorded ones to tell whether etcd has run since
 //! the takeover.
 
+use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
@@ -78,7 +79,7 @@ pub fn number(path: &Path, which: usize) -> Option<u64> {
 }
 
 /// The current sizes and modification times of etcd's database and of its newest log file.
-pub fn stamps(source: &EtcdMember) -> Result<Vec<FileStamp>, String> {
+pub fn stamps(source: &EtcdMember) -> anyhow::Result<Vec<FileStamp>> {
     let mut paths = vec![source.snap.join("db")];
     let log = files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     paths.extend(log.into_iter().next_back());
@@ -96,7 +97,7 @@ pub fn stamps(source: &EtcdMember) -> Result<Vec<FileStamp>, String> {
 /// Whether etcd has written to these files since the store in `state` was created. This check is
 /// unreliable, because copying a directory can change modification times. So it is only used for
 /// stores without a takeover note (the file that records the stamps of etcd's files).
-pub fn are_newer(files: &[FileStamp], state: &Path) -> Result<bool, String> {
+pub fn are_newer(files: &[FileStamp], state: &Path) -> anyhow::Result<bool> {
     let mut made: Option<(i64, i64)> = None;
     for entry in fs::read_dir(state).map_err(|error| path_error(state, &error))? {
         let found = entry.and_then(|entry| entry.metadata());
@@ -108,8 +109,8 @@ pub fn are_newer(files: &[FileStamp], state: &Path) -> Result<bool, String> {
     Ok(written > made)
 }
 
-fn path_error(path: &Path, error: &io::Error) -> String {
-    format!("{}: {error}", path.display())
+fn path_error(path: &Path, error: &io::Error) -> anyhow::Error {
+    anyhow!("{}: {error}", path.display())
 }
 
 #[cfg(test)]

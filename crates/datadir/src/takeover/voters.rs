@@ -9,6 +9,7 @@
 //! simply be dropped, because it may have been committed without this member's knowledge.
 
 use super::members::Members;
+use anyhow::bail;
 use sternpost_proto::etcdlog::Entry;
 
 /// Checks the entries that etcd has not applied. `members` is the list before those entries, and
@@ -18,7 +19,7 @@ pub fn check_settled<'a>(
     unapplied: impl IntoIterator<Item = &'a Entry>,
     committed: u64,
     learners_max: u64,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     for entry in unapplied {
         // Whether etcd would promote an updated learner is unknown even if the update is committed.
         let (before, updated) = (members.voters(), members.updated_learner(entry));
@@ -28,12 +29,12 @@ pub fn check_settled<'a>(
             .next()
             .copied();
         if let Some(id) = changed.filter(|_| entry.index > committed).or(updated) {
-            return Err(format!(
+            bail!(
                 "etcd was stopped during a membership change (member {id:x}, entry {}), so the members may disagree on who \
                  votes: run etcd on all members until `etcdctl endpoint health` succeeds for this one, then switch again; if \
                  Sternpost already serves clients, remove this member and add it again with an empty data directory",
                 entry.index
-            ));
+            );
         }
     }
     Ok(())

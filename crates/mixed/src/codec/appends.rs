@@ -2,6 +2,7 @@
 //! before it has a short form: the number of entries, a frame for each, and the commit index.
 
 use super::frame::{Decoder, checked};
+use anyhow::{anyhow, bail};
 use prost::Message as _;
 use sternpost_proto::etcdlog::{Entry, Message, MessageType};
 use sternpost_raft::peer::MESSAGE_BYTES_MAX;
@@ -33,7 +34,7 @@ pub(crate) struct Appends {
 
 impl Appends {
     /// The next message, once `input` has all of it.
-    pub(crate) fn next(&mut self, input: &mut Decoder) -> Result<Option<Message>, String> {
+    pub(crate) fn next(&mut self, input: &mut Decoder) -> anyhow::Result<Option<Message>> {
         loop {
             let expected = match self.expected {
                 Expected::Tag => input.byte().map(after_tag).transpose()?,
@@ -57,15 +58,15 @@ impl Appends {
         }
     }
 
-    fn take_entry(&mut self, input: &mut Decoder) -> Result<bool, String> {
+    fn take_entry(&mut self, input: &mut Decoder) -> anyhow::Result<bool> {
         let Some(encoded) = input.frame()? else {
             return Ok(false);
         };
         self.bytes += encoded.len() + size_of::<Entry>();
         if self.bytes > MESSAGE_BYTES_MAX {
-            return Err("a message is too large".to_owned());
+            bail!("a message is too large");
         }
-        let entry = Entry::decode(encoded).map_err(|error| error.to_string())?;
+        let entry = Entry::decode(encoded)?;
         self.short.entries.push(entry);
         Ok(true)
     }
@@ -88,11 +89,11 @@ impl Appends {
     }
 }
 
-fn after_tag(tag: u8) -> Result<Expected, String> {
+fn after_tag(tag: u8) -> anyhow::Result<Expected> {
     match tag {
         KEEPALIVE_TAG => Ok(Expected::Tag),
         SHORT_TAG => Ok(Expected::Count),
         FRAME_TAG => Ok(Expected::Frame),
-        _ => Err(format!("unknown tag {tag}")),
+        _ => Err(anyhow!("unknown tag {tag}")),
     }
 }

@@ -1,6 +1,7 @@
 //! Membership changes as etcd's ConfChange.
 
 use super::members::MemberJson;
+use anyhow::anyhow;
 use bytes::Bytes;
 use prost::Message as _;
 use sternpost_proto::etcdlog::{ConfChange, ConfChangeType as Kind};
@@ -45,8 +46,8 @@ pub(crate) fn encode(change: &MembershipChange) -> Bytes {
 }
 
 /// Decodes a change. `learners_max` is the value of `--max-learners`.
-pub(crate) fn decode(encoded: &Bytes, learners_max: u64) -> Result<MembershipChange, String> {
-    let invalid = |why: &dyn std::fmt::Display| format!("invalid membership change: {why}");
+pub(crate) fn decode(encoded: &Bytes, learners_max: u64) -> anyhow::Result<MembershipChange> {
+    let invalid = |why: &dyn std::fmt::Display| anyhow!("invalid membership change: {why}");
     let change = ConfChange::decode(encoded.clone()).map_err(|error| invalid(&error))?;
     let (id, kind) = (change.node_id, Kind::try_from(change.r#type));
     let kind = kind.map_err(|error| invalid(&error))?;

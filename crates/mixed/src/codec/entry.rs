@@ -5,6 +5,7 @@
 //! would lose (`proto/internal/mixed.proto`).
 
 use super::request;
+use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use prost::Message as _;
 use sternpost_datadir::{
@@ -26,7 +27,7 @@ use sternpost_proto::{
 const USER: &[u32] = &[100, 2];
 
 /// etcd's form of one of our entries.
-pub(crate) fn to_etcd(entry: &LogEntry) -> Result<Entry, String> {
+pub(crate) fn to_etcd(entry: &LogEntry) -> anyhow::Result<Entry> {
     let id = entry.log_id.unwrap_or_default();
     let (kind, data) = match &entry.payload {
         None | Some(Payload::Blank(_)) => (EntryType::EntryNormal, Bytes::new()),
@@ -50,8 +51,8 @@ pub(crate) fn to_etcd(entry: &LogEntry) -> Result<Entry, String> {
 }
 
 /// The data of etcd's entry for a command in an entry of `term`.
-pub(crate) fn request_of(command: &Bytes, term: u64) -> Result<Bytes, String> {
-    let relayed = RelayedCommand::decode(command.clone()).map_err(|error| error.to_string())?;
+pub(crate) fn request_of(command: &Bytes, term: u64) -> anyhow::Result<Bytes> {
+    let relayed = RelayedCommand::decode(command.clone())?;
     let header = relayed.header.unwrap_or_default();
     // etcd would apply a command that is fenced to another term.
     if ![0, term].contains(&header.proposed_in_term) {
@@ -80,8 +81,8 @@ pub(crate) fn request_of(command: &Bytes, term: u64) -> Result<Bytes, String> {
         });
         return Ok(extension.encode_to_vec().into());
     }
-    let decoded = Command::decode(command.clone()).map_err(|error| error.to_string())?;
-    let verb = decoded.verb.ok_or("the command is unknown")?;
+    let decoded = Command::decode(command.clone())?;
+    let verb = decoded.verb.context("the command is unknown")?;
     if matches!(&verb, Verb::LeaseRevoke(revoke) if revoke.expired_in_term != 0) {
         // In etcd, an expiry is a revocation by root. No later change of users may reject it.
         (etcd_header.username, etcd_header.auth_revision) = ("root".to_owned(), u64::MAX);
@@ -106,7 +107,7 @@ fn joined(encoded: &[u8], more: &impl prost::Message) -> Bytes {
 }
 
 /// Our form of the data of a normal entry of etcd.
-pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> Result<Payload, String> {
+pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> anyhow::Result<Payload> {
     if entry.data.is_empty() {
         return Ok(Payload::Blank(Blank {}));
     }
@@ -116,7 +117,7 @@ pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> Result<Payloa
     if let Some(membership) = relayed.membership {
         return Ok(Payload::Membership(membership));
     }
-    let unreadable = |error| format!("entry {} can't be read: {error}", entry.index);
+    let unreadable = |error| anyhow!("entry {} can't be read: {error}", entry.index);
     let own = Command::decode(relayed.command.clone()).map_err(unreadable)?;
     if own.verb.is_some() {
         return Ok(Payload::Command(relayed.command));
@@ -163,7 +164,7 @@ fn header_of(request: &RelayedRequest) -> CommandHeader {
 
 /// The verb with the effect of a request. For a request without effect, an empty list of
 /// checkpoints.
-fn verb_of(entry: &Entry, translator: &Translator) -> Result<Verb, String> {
+fn verb_of(entry: &Entry, translator: &Translator) -> anyhow::Result<Verb> {
     let verb = match decode_request(&entry.data).and_then(|it| it.request) {
         Some(Request::Authenticate(login)) if !login.simple_token.is_empty() => {
             Some(Verb::Login(Login {

@@ -1,5 +1,6 @@
 //! A frame is the length of a raft message, as 8 big-endian bytes, followed by the message.
 
+use anyhow::{anyhow, bail};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use sternpost_proto::etcdlog::{Message, MessageType};
@@ -31,11 +32,11 @@ pub(crate) fn encode(prefix: &[u8], message: &Message) -> Bytes {
 }
 
 /// Decodes a message without a frame.
-pub(crate) fn decode(encoded: Bytes) -> Result<Message, String> {
-    checked(Message::decode(encoded).map_err(|error| error.to_string())?)
+pub(crate) fn decode(encoded: Bytes) -> anyhow::Result<Message> {
+    checked(Message::decode(encoded)?)
 }
 
-pub(super) fn checked(message: Message) -> Result<Message, String> {
+pub(super) fn checked(message: Message) -> anyhow::Result<Message> {
     let snapshot = message.snapshot.iter().flat_map(|it| &it.metadata);
     let positions = snapshot.map(|it| it.index.max(it.term));
     let entries = message.entries.iter().map(|it| it.index.max(it.term));
@@ -50,7 +51,7 @@ pub(super) fn checked(message: Message) -> Result<Message, String> {
         .chain(own)
         .any(|it| it > NUMBER_MAX)
     {
-        true => Err("a term or an index is too large".to_owned()),
+        true => Err(anyhow!("a term or an index is too large")),
         false => Ok(message),
     }
 }
@@ -65,7 +66,7 @@ impl Decoder {
     }
 
     /// The next message, once it is complete.
-    pub(crate) fn next(&mut self) -> Result<Option<Message>, String> {
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Message>> {
         self.frame()?.map(decode).transpose()
     }
 
@@ -80,12 +81,12 @@ impl Decoder {
     }
 
     /// Takes the content of the next frame, once it is complete.
-    pub(super) fn frame(&mut self) -> Result<Option<Bytes>, String> {
+    pub(super) fn frame(&mut self) -> anyhow::Result<Option<Bytes>> {
         let Some(length) = self.0.first_chunk().map(|it| u64::from_be_bytes(*it)) else {
             return Ok(None);
         };
         if length > MESSAGE_BYTES_MAX as u64 {
-            return Err(format!("a message of {length} bytes is too large"));
+            bail!("a message of {length} bytes is too large");
         }
         if self.0.len() < LENGTH_BYTES + length as usize {
             return Ok(None);

@@ -24,7 +24,10 @@ pub fn fuzz_etcd_messages(input: &[u8]) {
     for message in plain.chain(from_fn(|| appends.next(&mut tagged).ok()?)) {
         for received in &message.entries {
             if let Ok(decoded) = change::decode(&received.data, 1) {
-                assert_eq!(change::decode(&change::encode(&decoded), 1), Ok(decoded));
+                assert_eq!(
+                    change::decode(&change::encode(&decoded), 1).ok(),
+                    Some(decoded)
+                );
             }
             check_round_trip(received, &translator);
         }

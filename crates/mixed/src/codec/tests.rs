@@ -90,7 +90,7 @@ fn our_commands_come_back_from_etcd_unchanged() {
         let entry = sent(command.encode_to_vec());
         let header = decode_request(&entry.data).unwrap().header.unwrap();
         assert_eq!((header.username.as_str(), header.auth_revision), ("ann", 4));
-        assert_eq!(Command::decode(received(&entry)), Ok(command));
+        assert_eq!(Command::decode(received(&entry)).unwrap(), command);
     }
 }
 
@@ -174,7 +174,7 @@ fn membership_changes_survive_etcds_encoding() {
         MembershipChange::Update { id, peer_urls },
     ];
     for made in changes {
-        assert_eq!(change::decode(&change::encode(&made), 2), Ok(made));
+        assert_eq!(change::decode(&change::encode(&made), 2).unwrap(), made);
     }
 }
 

@@ -5,6 +5,7 @@ use crate::{
     codec::{change, frame::TRANSFER},
     link::Link,
 };
+use anyhow::{Context as _, bail};
 use futures_util::future::join_all;
 use prost::Message as _;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -51,25 +52,25 @@ impl Inbox {
     }
 
     /// Fails unless `message` comes from this link's member, and that member may take part.
-    pub(super) fn admit(&self, message: &Message) -> Result<(), String> {
+    pub(super) fn admit(&self, message: &Message) -> anyhow::Result<()> {
         let caller = self.link.remote();
         if (message.from, message.to) != (caller.from, caller.to) {
-            return Err("the message is from or for another member".to_owned());
+            bail!("the message is from or for another member");
         }
         if !self.link.runs_etcd() {
-            return Err("the sender is not known to run a supported etcd".to_owned());
+            bail!("the sender is not known to run a supported etcd");
         }
         let admitted = self.local.node.endpoint().admit(&caller);
-        admitted.map_err(|error| error.to_string())
+        admitted.map_err(anyhow::Error::from)
     }
 
     /// Handles a message. Waits only while the log lags behind the leader's messages.
-    pub(super) async fn deliver(&self, message: Message) -> Result<(), String> {
+    pub(super) async fn deliver(&self, message: Message) -> anyhow::Result<()> {
         self.admit(&message)?;
         match message.r#type() {
             MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgTimeoutNow => {
                 self.link.led_in.fetch_max(message.term, Relaxed);
-                self.queue(message).await.ok_or("the link is closed")?;
+                self.queue(message).await.context("the link is closed")?;
             }
             MessageType::MsgAppResp | MessageType::MsgHeartbeatResp => {
                 self.link.acks.send_modify(|acks| acks.record(&message));
@@ -86,7 +87,7 @@ impl Inbox {
             MessageType::MsgReadIndex => self.spawn(self.clone().read_index(message)),
             MessageType::MsgProp => self.propose(message.entries),
             MessageType::MsgSnap | MessageType::MsgHup => {
-                return Err(format!("unexpected message of type {}", message.r#type));
+                bail!("unexpected message of type {}", message.r#type);
             }
         }
         Ok(())
@@ -187,7 +188,7 @@ impl Inbox {
                     );
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(error, "dropped a proposal of an etcd member"),
+                Err(error) => tracing::warn!(%error, "dropped a proposal of an etcd member"),
             }
         }
         // A proposal counts as abandoned once nothing waits for it.

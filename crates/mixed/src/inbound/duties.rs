@@ -24,9 +24,20 @@ pub trait Host: Send + Sync + 'static {
     /// Describes a lease if this member leads. `None` if it doesn't exist.
     async fn lease(&self, id: i64, keys: bool) -> Result<Option<LeaseTimeToLiveResponse>, Status>;
     /// Promotes a learner for the client whose token is in `headers`. Returns the members as JSON.
-    async fn promote(&self, id: u64, headers: &HeaderMap) -> Result<String, Status>;
+    async fn promote(&self, id: u64, headers: &HeaderMap) -> Result<String, PromoteError>;
     /// This member's HashKV at a revision.
     async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Status>;
+}
+
+/// Why a learner was not promoted. Each variant has the status that a client would receive.
+#[derive(Debug)]
+pub enum PromoteError {
+    /// The learner has not caught up with the leader.
+    NotReady(Status),
+    /// The member is a voter.
+    NotLearner(Status),
+    /// The member is unknown, the client lacks the permission, or the change has failed.
+    Failed(Status),
 }
 
 type Refusal = (StatusCode, String);
@@ -100,17 +111,21 @@ pub(super) async fn answer(host: &dyn Host, request: Request<Body>) -> Result<Re
 }
 
 /// etcd recognizes these errors by their status and their text.
-fn not_promoted(status: Status) -> Refusal {
-    let text = status.message();
-    match status.code() {
-        Code::NotFound => (StatusCode::NOT_FOUND, text.to_owned()),
-        _ if text.ends_with("in sync with leader") => {
-            (StatusCode::PRECONDITION_FAILED, text.to_owned())
+fn not_promoted(error: PromoteError) -> Refusal {
+    match error {
+        PromoteError::NotReady(status) => {
+            (StatusCode::PRECONDITION_FAILED, status.message().to_owned())
         }
-        _ if text.ends_with("promote a learner member") => (
+        PromoteError::NotLearner(status) => (
             StatusCode::PRECONDITION_FAILED,
-            text.replace("etcdserver:", "membership:"),
+            status.message().replace("etcdserver:", "membership:"),
         ),
-        _ => (StatusCode::INTERNAL_SERVER_ERROR, text.to_owned()),
+        PromoteError::Failed(status) if status.code() == Code::NotFound => {
+            (StatusCode::NOT_FOUND, status.message().to_owned())
+        }
+        PromoteError::Failed(status) => (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            status.message().to_owned(),
+        ),
     }
 }

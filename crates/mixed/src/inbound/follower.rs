@@ -2,6 +2,7 @@
 
 use super::{Local, coalesce::coalesce};
 use crate::{codec::change, link::Link};
+use anyhow::bail;
 use futures_util::{StreamExt as _, stream};
 use std::{collections::VecDeque, sync::Arc};
 use sternpost_proto::{
@@ -195,11 +196,11 @@ impl Follower {
 
     /// Handles an entry that this member can't store. If it isn't committed, the leader may never
     /// commit anything again, so the other members get the chance to elect a new one.
-    fn refuse(&mut self, index: u64, commit: u64, error: &str) {
+    fn refuse(&mut self, index: u64, commit: u64, error: &anyhow::Error) {
         if std::mem::replace(&mut self.unreadable, index) != index {
             tracing::error!(
                 index,
-                error,
+                %error,
                 "can't store an entry of the etcd leader; this member lags until the entry is replaced or a snapshot covers it"
             );
         }
@@ -294,17 +295,16 @@ impl Follower {
 }
 
 /// The content of an entry from a leader whose commit index is `commit`.
-async fn payload(local: &Local, received: Entry, commit: u64) -> Result<Payload, String> {
+async fn payload(local: &Local, received: Entry, commit: u64) -> anyhow::Result<Payload> {
     if received.r#type == EntryType::EntryNormal as i32 {
         return local.translate(&received);
     }
     if received.r#type != EntryType::EntryConfChange as i32 {
-        return Err("the entry has a membership change of an unsupported kind".to_owned());
+        bail!("the entry has a membership change of an unsupported kind");
     }
     let change = change::decode(&received.data, local.learners_max)?;
     let (node, index) = (&local.node, received.index);
-    let made = node.entry_of_change(index, (&change, received.data), index <= commit);
-    let made = made.await.map_err(|error| error.to_string())?;
+    let made = node.entry_of_change(index, (&change, received.data), index <= commit).await?;
     Ok(Payload::EtcdChange(Box::new(made)))
 }
 

@@ -2,6 +2,7 @@
 
 use super::Inbox;
 use crate::codec::frame::Decoder;
+use anyhow::{Context as _, anyhow};
 use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -17,13 +18,13 @@ use tokio::{fs::File, io::AsyncWriteExt as _, time::timeout};
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Returns once the snapshot is installed. The sender keeps the log after it until then.
-pub(super) async fn import(inbox: Inbox, body: Body) -> Result<(), String> {
+pub(super) async fn import(inbox: Inbox, body: Body) -> anyhow::Result<()> {
     let (mut chunks, mut decoder) = (body.into_data_stream(), Decoder::default());
     let message = loop {
         decoder.push(
             &next(&mut chunks)
                 .await?
-                .ok_or("the request has no message")?,
+                .context("the request has no message")?,
         );
         if let Some(message) = decoder.next()? {
             break message;
@@ -34,10 +35,10 @@ pub(super) async fn import(inbox: Inbox, body: Body) -> Result<(), String> {
     let snapshot = message
         .snapshot
         .filter(|_| is_snapshot)
-        .ok_or("the message is not a snapshot")?;
+        .context("the message is not a snapshot")?;
     let index = snapshot.metadata.as_ref().map_or(0, |it| it.index);
     let spool = inbox.local.spool.clone().try_lock_owned();
-    let spool = spool.map_err(|_| "another snapshot is being received")?;
+    let spool = spool.map_err(|_| anyhow!("another snapshot is being received"))?;
     tracing::info!(
         from = format!("{:x}", message.from),
         index,
@@ -51,9 +52,11 @@ pub(super) async fn import(inbox: Inbox, body: Body) -> Result<(), String> {
     let installing = async {
         save(&spool, decoder.rest(), chunks).await?;
         let (database, caller) = (spool.clone(), inbox.link.remote());
-        let build = move |dir: &Path| build_received(&snapshot, &database, dir);
+        let build = move |dir: &Path| {
+            build_received(&snapshot, &database, dir).map_err(|error| error.to_string())
+        };
         let imported = inbox.local.node.endpoint().import(&caller, vote, build);
-        imported.await.map_err(|error| error.to_string())
+        imported.await.map_err(anyhow::Error::from)
     };
     let installed = installing.await;
     let _ = tokio::fs::remove_file(&*spool).await;
@@ -69,14 +72,14 @@ pub(super) async fn import(inbox: Inbox, body: Body) -> Result<(), String> {
     Ok(())
 }
 
-async fn next(chunks: &mut BodyDataStream) -> Result<Option<Bytes>, String> {
+async fn next(chunks: &mut BodyDataStream) -> anyhow::Result<Option<Bytes>> {
     let chunk = timeout(SILENCE_MAX, chunks.next()).await;
-    let chunk = chunk.map_err(|_| "the sender has sent nothing for too long")?;
-    chunk.transpose().map_err(|error| error.to_string())
+    let chunk = chunk.map_err(|_| anyhow!("the sender has sent nothing for too long"))?;
+    chunk.transpose().map_err(anyhow::Error::from)
 }
 
-async fn save(path: &Path, first: Bytes, mut chunks: BodyDataStream) -> Result<(), String> {
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
+async fn save(path: &Path, first: Bytes, mut chunks: BodyDataStream) -> anyhow::Result<()> {
+    let failed = |error: io::Error| anyhow!("{}: {error}", path.display());
     let mut file = File::create(path).await.map_err(failed)?;
     let mut chunk = Some(first);
     while let Some(bytes) = chunk {

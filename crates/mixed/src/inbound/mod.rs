@@ -9,9 +9,10 @@ mod routes;
 mod streams;
 
 pub(crate) use self::{dispatch::Inbox, routes::Routes, streams::exchange};
-pub use duties::Host;
+pub use duties::{Host, PromoteError};
 
 use crate::{codec::entry, link::Links};
+use anyhow::anyhow;
 use prost::Message as _;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use sternpost_config::Config;
@@ -61,12 +62,12 @@ impl Local {
 
     /// Our form of a normal entry of etcd. While members of an earlier version may run, it must be one
     /// that they can decode, or they would exit.
-    pub(crate) fn translate(&self, received: &Entry) -> Result<Payload, String> {
+    pub(crate) fn translate(&self, received: &Entry) -> anyhow::Result<Payload> {
         let payload = entry::from_etcd(received, &self.translator)?;
         if let Payload::Command(command) = &payload
             && self.node.reads().view().etcd_members() == EtcdMembers::Ignored
         {
-            let unreadable = |error| format!("entry {} can't be read: {error}", received.index);
+            let unreadable = |error| anyhow!("entry {} can't be read: {error}", received.index);
             Command::decode(command.clone()).map_err(unreadable)?;
         }
         Ok(payload)

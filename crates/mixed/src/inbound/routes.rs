@@ -97,7 +97,8 @@ impl Routes {
     async fn raft(&self, request: Request<Body>) -> Result<Response, Refusal> {
         let (head, body) = request.into_parts();
         let inbox = self.inbox(&head.headers, head.method == Method::GET)?;
-        let invalid = |error: String| {
+        let invalid = |error: anyhow::Error| {
+            let error = error.to_string();
             tracing::warn!(
                 member = format!("{:x}", inbox.link.id()),
                 error,
@@ -108,9 +109,7 @@ impl Routes {
         match (head.method, head.uri.path()) {
             (Method::POST, "/raft") => {
                 let body = to_bytes(body, MESSAGE_BYTES_MAX).await;
-                let message = body
-                    .map_err(|error| error.to_string())
-                    .and_then(frame::decode);
+                let message = body.map_err(anyhow::Error::from).and_then(frame::decode);
                 inbox
                     .deliver(message.map_err(invalid)?)
                     .await
@@ -120,7 +119,7 @@ impl Routes {
                 // In a task of its own, so that a conversion is not wasted if the connection breaks.
                 let imported = tokio::spawn(import(inbox.clone(), body)).await;
                 imported
-                    .unwrap_or_else(|error| Err(error.to_string()))
+                    .unwrap_or_else(|error| Err(error.into()))
                     .map_err(invalid)?;
             }
             (Method::GET, path) if path.starts_with("/raft/stream/") => {

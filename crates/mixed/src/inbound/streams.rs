@@ -7,6 +7,7 @@ use crate::{
     link::{http, outbox::Lane, probe::Kind},
 };
 use ::http::{Method, StatusCode};
+use anyhow::{Context as _, anyhow, bail};
 use axum::body::Body;
 use futures_util::StreamExt as _;
 use std::{pin::pin, time::Duration};
@@ -36,6 +37,7 @@ async fn receive(inbox: &Inbox, lane: Lane) {
         let is_up = status.wait_for(|it| it.is_active && it.kind == Kind::Etcd);
         let _ = is_up.await.map(drop);
         let Err(error) = read(inbox, lane).await;
+        let error = error.to_string();
         if error != last && lane == Lane::Messages {
             tracing::info!(
                 member = format!("{:x}", link.id()),
@@ -49,7 +51,7 @@ async fn receive(inbox: &Inbox, lane: Lane) {
     }
 }
 
-async fn read(inbox: &Inbox, lane: Lane) -> Result<std::convert::Infallible, String> {
+async fn read(inbox: &Inbox, lane: Lane) -> anyhow::Result<std::convert::Infallible> {
     let link = &inbox.link;
     let mut appends = (lane == Lane::Entries).then(Appends::default);
     let name = appends.as_ref().map_or("message", |_| "msgapp");
@@ -57,23 +59,19 @@ async fn read(inbox: &Inbox, lane: Lane) -> Result<std::convert::Infallible, Str
     let opening = link
         .http
         .open(link.http.request(Method::GET, &path), Body::empty());
-    let silent = |_| "no answer in time".to_owned();
+    let silent = |_| anyhow!("no answer in time");
     let response = timeout(SILENCE_MAX, opening).await.map_err(silent)??;
     if response.status() != StatusCode::OK {
         let answer = timeout(SILENCE_MAX, http::read(response))
             .await
             .map_err(silent)??;
         note_removal(inbox, &answer);
-        return Err(answer.describe());
+        bail!(answer.describe());
     }
     let (mut chunks, mut decoder) = (response.into_body().into_data_stream(), Decoder::default());
     loop {
         let chunk = timeout(SILENCE_MAX, chunks.next()).await.map_err(silent)?;
-        decoder.push(
-            &chunk
-                .ok_or("the stream has ended")?
-                .map_err(|it| it.to_string())?,
-        );
+        decoder.push(&chunk.context("the stream has ended")??);
         let mut next = || match &mut appends {
             Some(appends) => appends.next(&mut decoder),
             None => decoder.next(),

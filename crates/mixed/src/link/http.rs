@@ -1,6 +1,7 @@
 //! HTTP/1 requests to a member's peer URLs.
 
 use crate::codec::members::MemberJson;
+use anyhow::anyhow;
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, request::Builder};
@@ -82,8 +83,8 @@ impl Answer {
     }
 
     /// The members in a response to `/members`.
-    pub(crate) fn members(&self) -> Result<Vec<MemberJson>, String> {
-        serde_json::from_slice(&self.body).map_err(|_| self.describe())
+    pub(crate) fn members(&self) -> anyhow::Result<Vec<MemberJson>> {
+        serde_json::from_slice(&self.body).map_err(|_| anyhow!(self.describe()))
     }
 }
 
@@ -148,13 +149,11 @@ impl Http {
         &self,
         request: Builder,
         body: Body,
-    ) -> Result<Response<Body>, String> {
-        let request = request.body(body).map_err(|error| error.to_string())?;
+    ) -> anyhow::Result<Response<Body>> {
+        let request = request.body(body)?;
         match self.client.request(request).await {
             Ok(response) => Ok(response.map(Body::new)),
-            Err(error) => Err(error
-                .source()
-                .map_or(error.to_string(), ToString::to_string)),
+            Err(error) => Err(anyhow!("{}", error.source().unwrap_or(&error))),
         }
     }
 
@@ -163,22 +162,22 @@ impl Http {
         &self,
         request: Builder,
         body: impl Into<Body>,
-    ) -> Result<Answer, String> {
+    ) -> anyhow::Result<Answer> {
         read(self.open(request, body.into()).await?).await
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Answer, String> {
+    pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Answer> {
         self.call(self.request(Method::GET, path), ()).await
     }
 }
 
-pub(crate) async fn read(response: Response<Body>) -> Result<Answer, String> {
+pub(crate) async fn read(response: Response<Body>) -> anyhow::Result<Answer> {
     let (head, body) = response.into_parts();
     let body = to_bytes(body, RESPONSE_BYTES_MAX).await;
     Ok(Answer {
         status: head.status,
         headers: head.headers,
-        body: body.map_err(|error| error.to_string())?,
+        body: body?,
     })
 }
 

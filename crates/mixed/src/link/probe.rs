@@ -4,6 +4,7 @@ use super::{
     Link, Links,
     http::{Answer, CLUSTER_ID, FROM, Http, id_in},
 };
+use anyhow::anyhow;
 use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::Value;
@@ -95,13 +96,13 @@ impl Status {
 }
 
 /// Checks that Sternpost applies entries as this version of etcd does.
-pub(crate) fn check_version(version: &str, has_auth: bool) -> Result<(), String> {
+pub(crate) fn check_version(version: &str, has_auth: bool) -> anyhow::Result<()> {
     let mut known = SUPPORTED.iter();
     match known.find(|(minor, _)| major_minor(version) == Some((3, *minor))) {
-        None => Err(format!(
+        None => Err(anyhow!(
             "it runs etcd {version}, but only etcd 3.5 to 3.7 can be mixed with Sternpost: upgrade etcd first, or switch all members at once"
         )),
-        Some((minor, first)) if has_auth && patch(version) < Some(*first) => Err(format!(
+        Some((minor, first)) if has_auth && patch(version) < Some(*first) => Err(anyhow!(
             "it runs etcd {version}, which checks permissions differently: with authentication, upgrade it to 3.{minor}.{first} or later first"
         )),
         Some(_) => Ok(()),
@@ -109,11 +110,13 @@ pub(crate) fn check_version(version: &str, has_auth: bool) -> Result<(), String>
 }
 
 /// The version of the server at a peer URL.
-pub(crate) async fn version(http: &Http) -> Result<String, String> {
+pub(crate) async fn version(http: &Http) -> anyhow::Result<String> {
     let answer = http.get("/version").await?;
     let versions: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let version = versions["etcdserver"].as_str().filter(|it| it.len() <= 64);
-    version.map(str::to_owned).ok_or_else(|| answer.describe())
+    version
+        .map(str::to_owned)
+        .ok_or_else(|| anyhow!(answer.describe()))
 }
 
 impl Links {
@@ -173,7 +176,7 @@ impl Link {
                 let version = version(&self.http).await.ok()?;
                 let checked = check_version(&version, checks_patch);
                 self.status.send_modify(|status| status.version = version);
-                checked.map_or_else(Kind::Refused, |()| Kind::Etcd)
+                checked.map_or_else(|why| Kind::Refused(why.to_string()), |()| Kind::Etcd)
             }
             _ => return None,
         };

@@ -1,6 +1,7 @@
 //! Requests to an etcd member other than those of raft. The caller sets the deadlines.
 
 use crate::{codec::change, link::Link};
+use anyhow::anyhow;
 use chrono::DateTime;
 use http::{Method, StatusCode, header::AUTHORIZATION};
 use serde_json::{Value, json};
@@ -36,22 +37,22 @@ impl EtcdMember {
         &self,
         path: &str,
         request: &impl prost::Message,
-    ) -> Result<Option<A>, String> {
+    ) -> anyhow::Result<Option<A>> {
         let http = &self.0.http;
         let answer = http.call(http.request(Method::POST, path), request.encode_to_vec());
         let answer = answer.await?;
         match answer.status {
             StatusCode::OK => A::decode(answer.body)
                 .map(Some)
-                .map_err(|it| it.to_string()),
+                .map_err(anyhow::Error::from),
             // The member may have been switched to Sternpost, whose 404 says nothing about leases.
             StatusCode::NOT_FOUND if answer.body.starts_with(b"lease not found") => Ok(None),
-            _ => Err(answer.describe()),
+            _ => Err(anyhow!(answer.describe())),
         }
     }
 
     /// Renews a lease at the leader. Returns its TTL, or 0 if it doesn't exist.
-    pub async fn renew_lease(&self, id: i64) -> Result<i64, String> {
+    pub async fn renew_lease(&self, id: i64) -> anyhow::Result<i64> {
         let answer: Option<LeaseKeepAliveResponse> = self
             .ask_lessor("/leases", &LeaseKeepAliveRequest { id })
             .await?;
@@ -59,7 +60,7 @@ impl EtcdMember {
     }
 
     /// Asks the leader for the remaining time of a lease. `None` if it doesn't exist.
-    pub async fn lease_time_left(&self, id: i64) -> Result<Option<LeaseTimeLeft>, String> {
+    pub async fn lease_time_left(&self, id: i64) -> anyhow::Result<Option<LeaseTimeLeft>> {
         let request = LeaseInternalRequest {
             request: Some(LeaseTimeToLiveRequest { id, keys: false }),
         };
@@ -74,13 +75,13 @@ impl EtcdMember {
     }
 
     /// The member's HashKV at a revision.
-    pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, String> {
+    pub async fn hash_kv(&self, revision: i64) -> anyhow::Result<HashKvResponse> {
         let request = self.0.http.request(Method::GET, "/members/hashkv");
         let body = json!({ "revision": revision }).to_string();
         let answer = self.0.http.call(request, body).await?;
         let found = serde_json::from_slice::<Value>(&answer.body).ok();
         let found = found.filter(|_| answer.status == StatusCode::OK && self.0.runs_etcd());
-        let found = found.ok_or_else(|| answer.describe())?;
+        let found = found.ok_or_else(|| anyhow!(answer.describe()))?;
         // Go leaves out fields that are 0.
         let number = |name: &str| found[name].as_i64().unwrap_or(0);
         Ok(HashKvResponse {
@@ -91,7 +92,7 @@ impl EtcdMember {
     }
 
     /// Asks the leader to promote a learner, for the client that has sent `token`.
-    pub async fn promote(&self, id: u64, token: Option<&str>) -> Result<(), String> {
+    pub async fn promote(&self, id: u64, token: Option<&str>) -> anyhow::Result<()> {
         let mut request = self
             .0
             .http
@@ -102,13 +103,13 @@ impl EtcdMember {
         let answer = self.0.http.call(request, ()).await?;
         match answer.status {
             StatusCode::OK => Ok(()),
-            _ => Err(answer.describe()),
+            _ => Err(anyhow!(answer.describe())),
         }
     }
 
     /// Proposes a change to the leader, which doesn't respond. It drops the change if its term has
     /// ended, or if another change is in progress.
-    pub fn propose_change(&self, change: &MembershipChange) -> Result<(), String> {
+    pub fn propose_change(&self, change: &MembershipChange) -> anyhow::Result<()> {
         let entry = Entry {
             r#type: EntryType::EntryConfChange.into(),
             data: change::encode(change),
@@ -120,6 +121,6 @@ impl EtcdMember {
             entries: vec![entry],
             ..Message::default()
         });
-        sent.map_err(|error| error.to_string())
+        sent.map_err(anyhow::Error::from)
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     codec::{frame, members},
     link::Link,
 };
+use anyhow::anyhow;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -46,7 +47,7 @@ pub(super) async fn export(
         ..Message::default()
     };
     tokio::select! {
-        posted = post(link, &message, view) => posted.map_err(PeerError::Broken)?,
+        posted = post(link, &message, view) => posted.map_err(|why| PeerError::Broken(why.to_string()))?,
         () = silence(link) => return Err(PeerError::TimedOut),
     }
     let check = pb::AppendRequest {
@@ -67,7 +68,7 @@ pub(super) async fn export(
     })
 }
 
-async fn post(link: &Link, message: &Message, view: Arc<ReadView>) -> Result<(), String> {
+async fn post(link: &Link, message: &Message, view: Arc<ReadView>) -> anyhow::Result<()> {
     let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
     tokio::task::spawn_blocking(move || {
         // An error aborts the request, so that etcd doesn't take a part for the whole.
@@ -84,7 +85,7 @@ async fn post(link: &Link, message: &Message, view: Arc<ReadView>) -> Result<(),
     let answer = link.http.call(request, body).await?;
     match answer.status {
         StatusCode::NO_CONTENT => Ok(()),
-        _ => Err(answer.describe()),
+        _ => Err(anyhow!(answer.describe())),
     }
 }
 

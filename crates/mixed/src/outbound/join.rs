@@ -4,6 +4,7 @@ use crate::link::{
     http::{CLUSTER_ID, Http, id_in},
     probe,
 };
+use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::join_all;
 use std::{sync::Arc, time::Duration};
 use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
@@ -48,30 +49,30 @@ pub async fn wait_until_added(
 pub async fn ask_for_members(
     dial: &Arc<dyn Dial>,
     urls: &[String],
-) -> Result<Option<MembersResponse>, String> {
+) -> anyhow::Result<Option<MembersResponse>> {
     let asked = urls.iter().map(|url| async move {
         let http = Http::new(dial.clone(), std::slice::from_ref(url), None);
         (url, timeout(ANSWER_TIMEOUT, ask(&http)).await)
     });
     let mut lists = Vec::new();
     for (url, answer) in join_all(asked).await {
-        match answer.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
+        match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok((version, list)) => {
                 let checked = probe::check_version(&version, false);
-                checked.map_err(|why| format!("can't join {url}: {why}"))?;
+                checked.map_err(|why| anyhow!("can't join {url}: {why}"))?;
                 lists.push(list);
             }
-            Err(error) => tracing::warn!(address = url, error, "failed to get cluster response"),
+            Err(error) => tracing::warn!(address = url, %error, "failed to get cluster response"),
         }
     }
     Ok(lists.into_iter().max_by_key(|list| list.members.len()))
 }
 
-async fn ask(http: &Http) -> Result<(String, MembersResponse), String> {
+async fn ask(http: &Http) -> anyhow::Result<(String, MembersResponse)> {
     // Outside of mixed mode, Sternpost serves the other two routes too.
     let probed = http.get("/raft/probing").await?;
     if !probed.status.is_success() {
-        return Err(probed.describe());
+        bail!(probed.describe());
     }
     let (version, answer) = (probe::version(http).await?, http.get("/members").await?);
     let members = answer.members()?.into_iter().map(|member| ClusterMember {
@@ -85,7 +86,7 @@ async fn ask(http: &Http) -> Result<(String, MembersResponse), String> {
         }),
     });
     let list = MembersResponse {
-        cluster_id: id_in(&answer.headers, CLUSTER_ID).ok_or("the response has no cluster ID")?,
+        cluster_id: id_in(&answer.headers, CLUSTER_ID).context("the response has no cluster ID")?,
         members: members.collect(),
         is_mixed: true,
         ..MembersResponse::default()

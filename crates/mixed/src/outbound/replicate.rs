@@ -91,7 +91,7 @@ impl Pending {
             }
         }
         let entries: Result<Vec<_>, _> = new.iter().map(entry::to_etcd).collect();
-        let entries = entries.map_err(PeerError::Refused)?;
+        let entries = entries.map_err(|why| PeerError::Refused(why.to_string()))?;
         let bytes = entries.iter().map(|entry| entry.data.len()).sum();
         let is_proof = !new.is_empty() && end.term == term && end.index > acks.sent;
         let mut messages = Vec::new();

@@ -127,10 +127,10 @@ fn a_revision_that_is_not_archived_is_an_error() {
         ..Default::default()
     };
     assert!(position.advance(&increment(6)).is_some());
-    let missing = position.end().unwrap_err();
+    let missing = position.end().unwrap_err().to_string();
     assert!(missing.contains("revision 7 is not archived"), "{missing}");
     assert!(position.advance(&increment(9)).is_some());
-    assert_eq!((position.end(), position.is_reached()), (Ok(7), true));
+    assert_eq!((position.end().unwrap(), position.is_reached()), (7, true));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_missing_increment_is_an_error() {
     for first in [2, 4] {
         position.advance(&increment(first, vec![row(first, "a", None)]));
     }
-    let gap = position.end().unwrap_err();
+    let gap = position.end().unwrap_err().to_string();
     assert!(gap.contains("--at-revision 2 "), "{gap}");
 }
 
@@ -148,7 +148,7 @@ fn an_increment_without_revisions_applies_only_at_its_position() {
     let mut position = Position::new(RestoreGoal::Latest, 5, Some(HISTORY));
     assert_eq!(position.advance(&increment(5, vec![])), None);
     assert!(position.advance(&increment(6, vec![])).is_some());
-    assert_eq!(position.end(), Ok(5));
+    assert_eq!(position.end().unwrap(), 5);
 }
 
 #[test]
@@ -160,5 +160,11 @@ fn a_manual_backup_is_not_continued_by_one_of_two_histories() {
             ..increment(2, vec![row(2, "a", None)])
         });
     }
-    assert!(position.end().unwrap_err().contains("several histories"));
+    assert!(
+        position
+            .end()
+            .unwrap_err()
+            .to_string()
+            .contains("several histories")
+    );
 }

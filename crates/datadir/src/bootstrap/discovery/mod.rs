@@ -12,21 +12,21 @@ mod srv;
 pub use srv::client_urls;
 
 use super::DataDir;
+use anyhow::bail;
 use sternpost_config::{ClusterState, Config};
 
 /// Sets the initial members in the configuration, if this is the member's first start and discovery
 /// is configured. May block until the other members have registered. On failure, returns a
 /// one-sentence message.
-pub fn discover(config: &mut Config, dir: &DataDir) -> Result<(), String> {
+pub fn discover(config: &mut Config, dir: &DataDir) -> anyhow::Result<()> {
     if dir.initialized {
         return Ok(());
     }
     if !config.discovery_endpoints.is_empty() {
         if config.initial_cluster_state == ClusterState::Existing {
-            return Err(
+            bail!(
                 "--discovery-endpoints creates a new cluster: to join a running one, set \
                  --initial-cluster instead"
-                    .to_owned(),
             );
         }
         tracing::info!("Bootstrapping cluster using v3 discovery.");

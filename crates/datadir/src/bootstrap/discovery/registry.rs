@@ -9,6 +9,7 @@
 
 use super::super::ids;
 use super::service::Service;
+use anyhow::{anyhow, bail};
 use std::{collections::BTreeSet, time::Duration};
 use sternpost_config::{Config, InitialPeer, join_urls, names};
 use sternpost_proto::mvccpb::KeyValue;
@@ -20,13 +21,12 @@ const PREFIX: &str = "/_etcd/registry";
 const BACKOFF_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(64)];
 
 /// Registers this member and waits until all members have registered.
-pub fn join(config: &Config) -> Result<Vec<InitialPeer>, String> {
+pub fn join(config: &Config) -> anyhow::Result<Vec<InitialPeer>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .build()
-        .map_err(|error| error.to_string())?;
+        .build()?;
     let joined = runtime.block_on(async { Registry::new(config)?.join().await });
-    joined.map_err(|why| format!("--discovery-token: {why}"))
+    joined.map_err(|why| anyhow!("--discovery-token: {why}"))
 }
 
 struct Registry<'a> {
@@ -45,7 +45,7 @@ struct Registered {
 }
 
 impl<'a> Registry<'a> {
-    fn new(config: &'a Config) -> Result<Self, String> {
+    fn new(config: &'a Config) -> anyhow::Result<Self> {
         let token = &config.discovery_token;
         let urls: Vec<String> = config
             .initial_advertise_peer_urls
@@ -61,7 +61,7 @@ impl<'a> Registry<'a> {
         })
     }
 
-    async fn join(&self) -> Result<Vec<InitialPeer>, String> {
+    async fn join(&self) -> anyhow::Result<Vec<InitialPeer>> {
         let size = self.size().await?;
         self.check_not_full(&self.registered().await, size)?;
         self.register().await;
@@ -84,21 +84,21 @@ impl<'a> Registry<'a> {
     }
 
     /// The size of the cluster.
-    async fn size(&self) -> Result<usize, String> {
+    async fn size(&self) -> anyhow::Result<usize> {
         let key = format!("{}/_config/size", self.prefix);
         let found = retry("reading the cluster's size", || {
             self.service.range(&key, "")
         })
         .await;
         let Some(found) = found.kvs.first() else {
-            return Err(format!(
+            bail!(
                 "discovery: size key not found: put the number of members into {key} of the discovery service first"
-            ));
+            );
         };
         let size = std::str::from_utf8(&found.value).ok();
         let size = size.and_then(|size| size.parse().ok());
         size.filter(|size| *size > 0)
-            .ok_or_else(|| format!("discovery: size key is bad: {key} must hold a positive number"))
+            .ok_or_else(|| anyhow!("discovery: size key is bad: {key} must hold a positive number"))
     }
 
     async fn registered(&self) -> Registered {
@@ -119,13 +119,13 @@ impl<'a> Registry<'a> {
     }
 
     /// Fails if the cluster is full: `size` other members have registered before this one.
-    fn check_not_full(&self, found: &Registered, size: usize) -> Result<(), String> {
+    fn check_not_full(&self, found: &Registered, size: usize) -> anyhow::Result<()> {
         let own = |member: &KeyValue| member.key == self.own.as_bytes();
         let rank = found.members.iter().position(own);
         if rank.unwrap_or(found.members.len()) < size {
             return Ok(());
         }
-        Err(format!(
+        Err(anyhow!(
             "discovery: cluster is full: {size} members have registered already. Do not reuse a \
              discovery token; generate a new one to bootstrap a cluster"
         ))
@@ -181,23 +181,21 @@ where
 }
 
 /// Parses the registered members. Each entry must describe exactly one member.
-fn parse_members(entries: &[KeyValue]) -> Result<Vec<InitialPeer>, String> {
+fn parse_members(entries: &[KeyValue]) -> anyhow::Result<Vec<InitialPeer>> {
     let mut all: Vec<InitialPeer> = Vec::new();
     let mut known = BTreeSet::new();
     for entry in entries {
         let key = String::from_utf8_lossy(&entry.key);
         let text = String::from_utf8_lossy(&entry.value);
         let peers = Config::parse_cluster(text.trim())
-            .map_err(|why| format!("discovery: invalid peer URL in {key}: {why}"))?;
+            .map_err(|why| anyhow!("discovery: invalid peer URL in {key}: {why}"))?;
         let [name] = names(&peers)[..] else {
-            return Err(format!(
-                "discovery: {key} does not describe exactly one member: {text:?}"
-            ));
+            bail!("discovery: {key} does not describe exactly one member: {text:?}");
         };
         if !known.insert(name.to_owned()) {
-            return Err(format!(
+            bail!(
                 "discovery: two members have registered as {name:?}: give each its own --name, and use a new token"
-            ));
+            );
         }
         all.extend(peers);
     }
@@ -237,7 +235,9 @@ mod tests {
             ),
             ("", "does not describe exactly one member"),
         ] {
-            let text = parse_members(&[entry("a=http://x:1"), entry(value)]).unwrap_err();
+            let text = parse_members(&[entry("a=http://x:1"), entry(value)])
+                .unwrap_err()
+                .to_string();
             assert!(text.contains(why), "{value}: {text}");
         }
     }

@@ -33,7 +33,7 @@ pub struct Service {
 impl Service {
     /// Creates a client from the `--discovery-*` flags. Must be called in the Tokio runtime that
     /// will run the client's requests.
-    pub fn new(config: &Config) -> Result<Self, String> {
+    pub fn new(config: &Config) -> anyhow::Result<Self> {
         let tls = Arc::new(TlsDialer::to_discovery(config)?);
         let endpoints: Arc<[String]> = config
             .discovery_endpoints

@@ -1,6 +1,7 @@
 //! `--discovery-srv`: reads the initial members from a domain's SRV records.
 
 use super::dns::{self, SrvTarget};
+use anyhow::{anyhow, bail};
 use std::{
     collections::BTreeSet,
     io,
@@ -14,14 +15,13 @@ const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etc
 /// Finds the members in the SRV records of both names in `SERVICES`. This member recognizes its own
 /// record because the target resolves to the address of one of its peer URLs. SRV records contain
 /// no member names, so the other members get placeholder names.
-pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
+pub fn find_members(config: &Config) -> anyhow::Result<Vec<InitialPeer>> {
     let own = own_addresses(config)?;
     let mut peers = Vec::new();
     let mut failures = Vec::new();
     for (scheme, service) in SERVICES {
         let record = record_name(service, &config.discovery_srv_name, &config.discovery_srv);
-        let found = dns::lookup_srv(&record);
-        let found = found.map_err(|error| error.to_string());
+        let found = dns::lookup_srv(&record).map_err(anyhow::Error::from);
         let found =
             found.and_then(|targets| resolve_members(scheme, &targets, &own, config, peers.len()));
         match found {
@@ -30,29 +30,29 @@ pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
                 tracing::info!(record, "found-cluster" = ?urls, "got bootstrap from DNS for etcd-server");
                 peers.extend(found);
             }
-            Err(why) => failures.push(why),
+            Err(why) => failures.push(why.to_string()),
         }
     }
     if peers.is_empty() {
-        return Err(format!(
+        bail!(
             "--discovery-srv={}: failed to resolve during SRV discovery: {}",
             config.discovery_srv,
             failures.join("; ")
-        ));
+        );
     }
     if !peers.iter().any(|peer| peer.name == config.name) {
-        return Err(format!(
+        bail!(
             "cannot find local etcd member {:?} in SRV records: none of them resolves to \
              --initial-advertise-peer-urls={}",
             config.name,
             join_urls(&config.initial_advertise_peer_urls)
-        ));
+        );
     }
     Ok(peers)
 }
 
 /// The client URLs in the SRV records of a domain, as etcdctl finds them.
-pub fn client_urls(domain: &str, suffix: &str) -> Result<Vec<String>, String> {
+pub fn client_urls(domain: &str, suffix: &str) -> anyhow::Result<Vec<String>> {
     let (mut urls, mut failures) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
         match dns::lookup_srv(&record_name(service, suffix, domain)) {
@@ -65,7 +65,7 @@ pub fn client_urls(domain: &str, suffix: &str) -> Result<Vec<String>, String> {
         }
     }
     match urls.is_empty() {
-        true => Err(format!(
+        true => Err(anyhow!(
             "--discovery-srv={domain}: found no SRV records: {}",
             failures.join("; ")
         )),
@@ -79,12 +79,12 @@ fn record_name(service: &str, suffix: &str, domain: &str) -> String {
 }
 
 /// The addresses of this member's peer URLs, and whether they use TLS.
-fn own_addresses(config: &Config) -> Result<BTreeSet<(SocketAddr, bool)>, String> {
+fn own_addresses(config: &Config) -> anyhow::Result<BTreeSet<(SocketAddr, bool)>> {
     let mut own = BTreeSet::new();
     for url in &config.initial_advertise_peer_urls {
         let addresses = url.authority.to_socket_addrs();
         let addresses =
-            addresses.map_err(|error| format!("--initial-advertise-peer-urls: {url}: {error}"))?;
+            addresses.map_err(|error| anyhow!("--initial-advertise-peer-urls: {url}: {error}"))?;
         own.extend(addresses.map(|address| (address, url.scheme.is_tls())));
     }
     Ok(own)
@@ -98,19 +98,19 @@ fn resolve_members(
     own: &BTreeSet<(SocketAddr, bool)>,
     config: &Config,
     known: usize,
-) -> Result<Vec<InitialPeer>, String> {
+) -> anyhow::Result<Vec<InitialPeer>> {
     let mut peers = Vec::new();
-    let mut last = "there are no SRV records".to_owned();
+    let mut last = anyhow!("there are no SRV records");
     for target in targets {
         let text = format!("{scheme}://{}:{}", target.host, target.port);
-        let url = Url::parse(&text)?;
+        let url = Url::parse(&text).map_err(anyhow::Error::msg)?;
         let addresses = match (target.host.as_str(), target.port).to_socket_addrs() {
             Ok(addresses) => addresses,
             Err(error) => {
                 last = unknown(&target.host, &error);
                 tracing::warn!(
                     url = text,
-                    error = last,
+                    error = %last,
                     "discovery: failed to resolve the host of an SRV record; skipping it"
                 );
                 continue;
@@ -119,7 +119,7 @@ fn resolve_members(
         let at: Vec<SocketAddr> = addresses.collect();
         let is_own = own.iter().find(|(address, _)| at.contains(address));
         if is_own.is_some_and(|(_, is_tls)| *is_tls != url.scheme.is_tls()) {
-            last = format!(
+            last = anyhow!(
                 "{text} is this member, but its --initial-advertise-peer-urls={} has a different scheme",
                 join_urls(&config.initial_advertise_peer_urls)
             );
@@ -139,8 +139,8 @@ fn resolve_members(
     Ok(peers)
 }
 
-fn unknown(host: &str, error: &io::Error) -> String {
-    format!("lookup {host}: {error}")
+fn unknown(host: &str, error: &io::Error) -> anyhow::Error {
+    anyhow!("lookup {host}: {error}")
 }
 
 #[cfg(test)]
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    fn found(scheme: &str, hosts: &[&str], own: &str) -> Result<Vec<(String, String)>, String> {
+    fn found(scheme: &str, hosts: &[&str], own: &str) -> anyhow::Result<Vec<(String, String)>> {
         let config = config(own);
         let targets: Vec<SrvTarget> = hosts
             .iter()
@@ -185,9 +185,13 @@ mod tests {
 
     #[test]
     fn errors_name_the_cause() {
-        let none = found("http", &[], "http://127.0.0.1:2380").unwrap_err();
+        let none = found("http", &[], "http://127.0.0.1:2380")
+            .unwrap_err()
+            .to_string();
         assert_eq!(none, "there are no SRV records");
-        let other = found("https", &["127.0.0.1"], "http://127.0.0.1:2380").unwrap_err();
+        let other = found("https", &["127.0.0.1"], "http://127.0.0.1:2380")
+            .unwrap_err()
+            .to_string();
         assert!(other.contains("has a different scheme"), "{other}");
     }
 

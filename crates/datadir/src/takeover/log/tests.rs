@@ -32,7 +32,7 @@ fn reserved(log: &Log) -> Vec<u8> {
     [&log.bytes[..], &[0; RESERVED]].concat()
 }
 
-fn open(bytes: &[u8]) -> Result<(EtcdLog, TempDir), String> {
+fn open(bytes: &[u8]) -> anyhow::Result<(EtcdLog, TempDir)> {
     let dir = tempfile::tempdir().unwrap();
     let name = "0000000000000000-0000000000000000.wal";
     fs::write(dir.path().join(name), bytes).unwrap();
@@ -40,7 +40,7 @@ fn open(bytes: &[u8]) -> Result<(EtcdLog, TempDir), String> {
 }
 
 /// The hard state and the entries that have not been superseded.
-fn read(bytes: &[u8]) -> Result<(HardState, Vec<Entry>), String> {
+fn read(bytes: &[u8]) -> anyhow::Result<(HardState, Vec<Entry>)> {
     let (log, _dir) = open(bytes)?;
     let entries = log
         .positions
@@ -49,7 +49,7 @@ fn read(bytes: &[u8]) -> Result<(HardState, Vec<Entry>), String> {
     Ok((log.state, entries.collect::<Result<_, _>>()?))
 }
 
-fn indexes(bytes: &[u8]) -> Result<Vec<u64>, String> {
+fn indexes(bytes: &[u8]) -> anyhow::Result<Vec<u64>> {
     read(bytes).map(|(_, entries)| entries.iter().map(|entry| entry.index).collect())
 }
 
@@ -57,7 +57,7 @@ fn indexes(bytes: &[u8]) -> Result<Vec<u64>, String> {
 fn a_log_ends_with_its_last_record() {
     let log = log(9);
     for bytes in [log.bytes.clone(), reserved(&log)] {
-        assert_eq!(indexes(&bytes), Ok((1..=9).collect()));
+        assert_eq!(indexes(&bytes).unwrap(), Vec::from_iter(1..=9));
     }
     assert!(read(&[]).is_err());
     let (found, _dir) = open(&log.bytes).unwrap();
@@ -80,7 +80,10 @@ fn a_flipped_bit_is_refused() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         match read(&bytes) {
             Err(why) => {
-                assert!(why.starts_with('/'), "the error names no file: {why}");
+                assert!(
+                    why.to_string().starts_with('/'),
+                    "the error names no file: {why}"
+                );
                 refused += 1;
             }
             Ok(found) => assert!(found == right, "bit {bit}: {:?}", found.0),
@@ -104,19 +107,24 @@ fn only_the_last_write_may_be_torn() {
         indexes(&bytes)
     };
     let first = committed / 512 + 1;
-    assert_eq!(lost(&log, first), Ok((1..=5).collect()));
+    assert_eq!(lost(&log, first).unwrap(), Vec::from_iter(1..=5));
     let second = log.offsets[at + 1] / 512 + 1;
-    assert_eq!(lost(&log, second), Ok((1..=6).collect()));
+    assert_eq!(lost(&log, second).unwrap(), Vec::from_iter(1..=6));
     // Append records showing that the entries were committed. A lost sector in those entries is
     // then damage, not a torn write.
     log.entry(2, 8, 10);
     log.state(7);
     for sector in [first, second] {
-        assert!(lost(&log, sector).unwrap_err().contains("is damaged"));
+        assert!(
+            lost(&log, sector)
+                .unwrap_err()
+                .to_string()
+                .contains("is damaged")
+        );
     }
     // A file that ends in the middle of a record was truncated. The partial record is dropped.
     let end = log.offsets[at] + 100;
-    assert_eq!(indexes(&log.bytes[..end]), Ok((1..=5).collect()));
+    assert_eq!(indexes(&log.bytes[..end]).unwrap(), Vec::from_iter(1..=5));
 }
 
 /// A snapshot from another member takes effect once its index is committed.
@@ -134,7 +142,7 @@ fn received_snapshot_supersedes_earlier_entries() {
         (9, Some(received))
     );
     log.entry(2, 10, 5);
-    assert_eq!(indexes(&log.bytes), Ok(vec![10]));
+    assert_eq!(indexes(&log.bytes).unwrap(), vec![10]);
     // A snapshot that the member took itself covers only entries in its log, and changes nothing.
     log.snapshot(2, 10);
     log.state(10);
@@ -147,6 +155,7 @@ fn received_snapshot_supersedes_earlier_entries() {
     assert!(
         read(&log.bytes)
             .unwrap_err()
+            .to_string()
             .contains("entry 12 follows entry 10")
     );
 }

@@ -50,7 +50,7 @@ fn membership_changes_follow_etcd_rules() {
         (change(Remove, 12, ""), false),
         (change(Remove, 10, ""), true),
     ] {
-        assert_eq!(members.apply(&entry, 1), Ok(changes), "{entry:?}");
+        assert_eq!(members.apply(&entry, 1).unwrap(), changes, "{entry:?}");
     }
     let removed: Vec<u64> = members.removed().collect();
     assert_eq!(removed, [10, 15]);
@@ -132,7 +132,9 @@ fn store_with_v2_keys_is_refused() {
         r#""1":{"Children":{"k":{"Value":"v"}}}"#,
     );
     assert_eq!(
-        Members::of_v2(store.as_bytes(), &[]),
-        Err(request::V2_KEYS.to_owned())
+        Members::of_v2(store.as_bytes(), &[])
+            .unwrap_err()
+            .to_string(),
+        request::V2_KEYS
     );
 }
