@@ -19,7 +19,8 @@
 //! * [`Keys`]: encryption with age;
 //! * [`increment`]: the format of increments;
 //! * [`Catalog`] and [`Timeline`]: the files of a location, and the states that they restore;
-//! * [`Target`]: the state that a [`RestoreGoal`] means; [`Entries`] and [`Replay`] restore it;
+//! * [`RestorePlan`]: the state that a [`RestoreGoal`] means; [`Entries`] and [`Replay`]
+//!   restore it;
 //! * [`unused_revision`]: the revision at which a restored cluster continues;
 //! * [`legacy`]: restores files of format 1.
 
@@ -72,7 +73,7 @@ pub use retention::Retention;
 pub use revision::unused_revision;
 pub use s3::S3Options;
 pub use schedule::Schedule;
-pub use target::{Goal, Target};
+pub use target::{PlannedState, RestorePlan};
 pub use timeline::{Full, Range, Timeline};
 pub use times::Times;
 pub use upload::Upload;

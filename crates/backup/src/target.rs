@@ -12,25 +12,25 @@ const CLOCK_SKEW_MILLIS_MAX: i64 = 5000;
 
 /// The state to restore.
 #[derive(Debug)]
-pub struct Target {
+pub struct RestorePlan {
     /// The timeline that contains the state.
     pub timeline: Timeline,
     /// The state within the timeline.
-    pub goal: Goal,
+    pub goal: PlannedState,
     /// Reasons why the state may not be the one that the operator expects.
     pub warnings: Vec<String>,
 }
 
 /// A state within a timeline.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Goal {
+pub enum PlannedState {
     /// The state after the log entry with this index.
     Index(u64),
     /// The state that files of format 1 lead to.
     Legacy(RestoreSet),
 }
 
-impl Target {
+impl RestorePlan {
     /// Chooses a timeline, and searches it and its ancestors. Without a `moment`, the target is the
     /// backup that the scope names, or else the newest state.
     pub async fn find(
@@ -163,7 +163,11 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    async fn goal(&mut self, moment: RestoreGoal, index_max: u64) -> anyhow::Result<Option<Goal>> {
+    async fn goal(
+        &mut self,
+        moment: RestoreGoal,
+        index_max: u64,
+    ) -> anyhow::Result<Option<PlannedState>> {
         let index = match moment {
             RestoreGoal::Point(point) => Some(point.index),
             RestoreGoal::Latest if self.timeline.ends_in_format_1() => {
@@ -182,7 +186,7 @@ impl Search<'_> {
         };
         Ok(index
             .filter(|index| self.timeline.base_of(*index).is_some())
-            .map(Goal::Index))
+            .map(PlannedState::Index))
     }
 
     fn latest(&mut self) -> Option<u64> {
@@ -197,7 +201,7 @@ impl Search<'_> {
         Some(latest.index)
     }
 
-    fn legacy(&mut self, moment: RestoreGoal) -> Option<Goal> {
+    fn legacy(&mut self, moment: RestoreGoal) -> Option<PlannedState> {
         let legacy = &self.timeline.legacy;
         if !legacy.complete.is_sorted_by_key(|it| it.name.revision) {
             self.warnings.push("the revision went back between backups of format 1, so they have several histories: append the name of a backup to the URL to choose one".to_owned());
@@ -208,7 +212,7 @@ impl Search<'_> {
                     .to_owned(),
             );
         }
-        RestoreSet::select(legacy, moment).map(Goal::Legacy)
+        RestoreSet::select(legacy, moment).map(PlannedState::Legacy)
     }
 
     async fn at_revision(&mut self, revision: i64) -> anyhow::Result<Option<u64>> {

@@ -9,14 +9,14 @@ use super::{
     deprecated::{self, DeprecatedFlag},
     flags::FLAGS,
     notice::{ConfigMessage, invalid_config},
-    sources::{FlagError, Reader},
+    sources::{FlagError, SettingsReader},
     suggest,
     values::FileFormat,
     yaml,
 };
 use serde_json::{Map, Number, Value};
 
-impl Reader {
+impl SettingsReader {
     /// Sets all flags that the file contains.
     pub(super) fn file(&mut self, path: &str) -> Result<(), FlagError> {
         let late = |error: String| FlagError::Invalid(invalid_config(error));

@@ -45,7 +45,7 @@ pub enum EarlyExit {
 
 /// Reads and checks all settings. `arguments` doesn't contain the program's name.
 pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Loaded, EarlyExit> {
-    let mut reader = Reader {
+    let mut reader = SettingsReader {
         config: Config::bare(),
         given: BTreeSet::new(),
         notices: Vec::new(),
@@ -177,7 +177,7 @@ fn unexpected_argument(word: &str) -> EarlyExit {
 }
 
 /// Collects settings from all sources.
-pub(super) struct Reader {
+pub(super) struct SettingsReader {
     config: Config,
     /// The flags that were set explicitly.
     pub(super) given: BTreeSet<String>,
@@ -186,7 +186,7 @@ pub(super) struct Reader {
     gates: Vec<String>,
 }
 
-impl Reader {
+impl SettingsReader {
     fn line(&mut self, line: BTreeMap<String, String>) -> Result<(), FlagError> {
         for (name, value) in line {
             self.set(&name, &value).map_err(|bad| {

@@ -44,7 +44,7 @@ pub use stop_signal::StopSignal;
 
 use anyhow::anyhow;
 use errors::MigrateError;
-use session::Session;
+use session::MigrationSession;
 use source::SourceCluster;
 use std::{path::Path, sync::Arc};
 use sternpost_datadir::{bootstrap, snapshot::File};
@@ -63,7 +63,7 @@ pub fn migrate(
 ) -> anyhow::Result<Report> {
     let runtime = runtime()?;
     let source = connect(&options.source, &runtime)?;
-    let mut session = Session::new(Arc::new(source), &runtime, &options, stop);
+    let mut session = MigrationSession::new(Arc::new(source), &runtime, &options, stop);
     let mut attempts = 1..ATTEMPTS;
     loop {
         match attempt(&mut session, &options, on_progress) {
@@ -109,7 +109,7 @@ fn connect(options: &SourceOptions, runtime: &Runtime) -> anyhow::Result<SourceC
 }
 
 fn attempt(
-    session: &mut Session<'_>,
+    session: &mut MigrationSession<'_>,
     options: &MigrateOptions,
     on_progress: &mut dyn FnMut(MigrateProgress),
 ) -> Result<Report, MigrateError> {

@@ -82,7 +82,7 @@ pub struct Report {
 }
 
 /// The state of a migration. It is kept if the copy has to start again from a new snapshot.
-pub struct Session<'a> {
+pub struct MigrationSession<'a> {
     source: Arc<SourceCluster>,
     runtime: &'a Runtime,
     options: &'a MigrateOptions,
@@ -99,7 +99,7 @@ pub struct Session<'a> {
     caught_up: bool,
 }
 
-impl<'a> Session<'a> {
+impl<'a> MigrationSession<'a> {
     /// A migration that has not sent any request yet.
     pub fn new(
         source: Arc<SourceCluster>,

@@ -91,7 +91,7 @@ impl Schema {
     pub fn new(routes: &[(&'static str, &'static str)]) -> Self {
         let files = FileDescriptorSet::decode(sternpost_proto::DESCRIPTORS)
             .expect("the descriptors are ours");
-        let mut reader = Reader::new(&files);
+        let mut reader = DescriptorReader::new(&files);
         let methods = methods(&files);
         let routes = routes.iter().map(|(path, method)| {
             let found = methods[*method];
@@ -153,7 +153,7 @@ fn methods(files: &FileDescriptorSet) -> HashMap<String, &MethodDescriptorProto>
 }
 
 /// Converts descriptors to a schema. Each message type is converted once, when it is first used.
-struct Reader<'a> {
+struct DescriptorReader<'a> {
     /// The message descriptors, keyed by full name with a leading dot.
     declared: HashMap<String, &'a DescriptorProto>,
     declared_enums: HashMap<String, &'a EnumDescriptorProto>,
@@ -162,7 +162,7 @@ struct Reader<'a> {
     enums: Vec<Vec<(String, i32)>>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> DescriptorReader<'a> {
     fn new(files: &'a FileDescriptorSet) -> Self {
         let (mut declared, mut declared_enums) = (HashMap::new(), HashMap::new());
         for file in &files.file {

@@ -10,7 +10,7 @@
 //! resent, too. A command is not resent merely because the stream to the leader broke: the leader
 //! may have received it.
 
-use super::session::{self, Session};
+use super::session::{self, ForwardSession};
 use crate::{
     apply::Raft,
     peer::Peers,
@@ -55,7 +55,7 @@ struct ForwardQueue {
     ready: VecDeque<Data>,
     /// To be sent after a pause.
     delayed: Vec<Data>,
-    session: Option<Session>,
+    session: Option<ForwardSession>,
     /// The session (the stream to the leader) has ended unexpectedly.
     lost: bool,
 }
@@ -95,7 +95,7 @@ impl Forwarder {
                     self.enqueue(&mut queue, batches.drain(..).flatten());
                 }
                 permit = session::reserve(outbox), if unsent => {
-                    if let Some(term) = queue.session.as_ref().map(Session::term) {
+                    if let Some(term) = queue.session.as_ref().map(ForwardSession::term) {
                         let refused = session::send(permit, term, &mut queue.ready, &pending);
                         for (data, error) in refused {
                             self.refuse([data], error);
@@ -153,9 +153,9 @@ impl Forwarder {
         if leader == self.member {
             queue.session = None;
             self.resubmit(queue);
-        } else if !Session::is(&queue.session, leader, term) {
+        } else if !ForwardSession::is(&queue.session, leader, term) {
             let metrics = self.raft.server_metrics();
-            queue.session = Session::open(&self.peers, &metrics, leader, term);
+            queue.session = ForwardSession::open(&self.peers, &metrics, leader, term);
         }
     }
 
@@ -182,7 +182,7 @@ impl Forwarder {
             queue.lost = true;
             return;
         };
-        let Some(term) = queue.session.as_ref().map(Session::term) else {
+        let Some(term) = queue.session.as_ref().map(ForwardSession::term) else {
             return;
         };
         for ForwardedRefusal { id, reason } in refusals {

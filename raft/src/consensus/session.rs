@@ -25,14 +25,14 @@ const COMMANDS_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 
 /// A stream of proposals to one leader in one term. It may still be connecting.
-pub(super) struct Session {
+pub(super) struct ForwardSession {
     leader: u64,
     term: u64,
     outbox: Outbox,
     refusals: Refusals,
 }
 
-impl Session {
+impl ForwardSession {
     /// Whether `session` is a session with `leader` in `term`.
     pub(super) fn is(session: &Option<Self>, leader: u64, term: u64) -> bool {
         session
@@ -76,7 +76,9 @@ type Refusals = Incoming<'static, ForwardedRefusals>;
 type Outbox = mpsc::Sender<ForwardedProposals>;
 
 /// Both directions of a session, if there is one, so that a task can wait for either.
-pub(super) fn sides(session: &mut Option<Session>) -> (Option<&mut Refusals>, Option<&Outbox>) {
+pub(super) fn sides(
+    session: &mut Option<ForwardSession>,
+) -> (Option<&mut Refusals>, Option<&Outbox>) {
     match session {
         Some(session) => (Some(&mut session.refusals), Some(&session.outbox)),
         None => (None, None),

@@ -1,7 +1,7 @@
 //! Archives all changes between full backups, by uploading them as increments. This runs during a
 //! session: a period in which this member is responsible for backups.
 
-use super::{backlog, increments, session::Session};
+use super::{backlog, increments, session::BackupSession};
 use sternpost_backup::{Repository, Timeline};
 use sternpost_storage::StatePoint;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ const TASK: &str = "archiving changes";
 /// Continues the timeline's files, or asks for a full backup if that is impossible. Continuing the
 /// earliest possible range also fills the gaps after it. Ends the session if only another member can
 /// continue the files.
-pub fn resume(session: &Session<'_>, timeline: &Timeline) {
+pub fn resume(session: &BackupSession<'_>, timeline: &Timeline) {
     let now = backlog::observe(session.context);
     let ranges = timeline.ranges();
     let mut ends = ranges.iter().map(|range| range.last.point());
@@ -34,7 +34,7 @@ pub fn resume(session: &Session<'_>, timeline: &Timeline) {
 
 /// Ends the session if another member can continue the archive after the log index `end`. A member
 /// that has caught up by a snapshot lacks the entries before that snapshot.
-fn pass_on(session: &Session<'_>, end: u64) -> bool {
+fn pass_on(session: &BackupSession<'_>, end: u64) -> bool {
     let context = session.context;
     let passes = context.plan.archive_every.is_some() && context.prober.backup_duty.pass_on(end);
     if passes {
@@ -47,7 +47,7 @@ fn pass_on(session: &Session<'_>, end: u64) -> bool {
 }
 
 /// Archives changes until the session ends.
-pub async fn run(session: &Session<'_>, repository: &Repository) {
+pub async fn run(session: &BackupSession<'_>, repository: &Repository) {
     let context = session.context;
     let Some(every) = context.plan.archive_every else {
         return;
@@ -83,7 +83,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository) {
 
 /// Uploads all entries up to the state `end`.
 async fn upload_until(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
     end: StatePoint,
 ) -> anyhow::Result<()> {

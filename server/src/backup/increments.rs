@@ -1,7 +1,7 @@
 //! Builds increments. The store's journal supplies the entries, and the MVCC history their changes
 //! to keys.
 
-use super::session::Session;
+use super::session::BackupSession;
 use crate::read::{Reader, throttle::Throttle};
 use bytes::BytesMut;
 use chrono::Utc;
@@ -58,7 +58,7 @@ fn view_after(reader: &Reader, point: StatePoint) -> Option<Arc<ReadView>> {
 
 /// Builds the increment that continues the archive, at most up to the index `end`. Returns `None`
 /// if the changes are no longer known.
-pub fn next(session: &Session<'_>, end: u64) -> Result<Option<(Name, Increment)>, Fault> {
+pub fn next(session: &BackupSession<'_>, end: u64) -> Result<Option<(Name, Increment)>, Fault> {
     let (reader, after) = (&session.context.reader, session.archived());
     let Some(view) = view_after(reader, after) else {
         return Ok(None);

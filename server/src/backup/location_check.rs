@@ -1,7 +1,7 @@
 //! Checks that the location still restores the newest state, and that the timeline's files are
 //! states of this cluster.
 
-use super::{increments, own_hosts, session::Session};
+use super::{increments, own_hosts, session::BackupSession};
 use crate::cluster;
 use anyhow::anyhow;
 use std::{collections::BTreeMap, time::Duration};
@@ -26,7 +26,7 @@ pub struct LocationCheck {
 
 impl LocationCheck {
     /// Whether it is time for the next check.
-    pub fn is_due(&self, session: &Session<'_>) -> bool {
+    pub fn is_due(&self, session: &BackupSession<'_>) -> bool {
         let interval = session
             .context
             .plan
@@ -39,7 +39,7 @@ impl LocationCheck {
     /// Asks for a full backup if a file that the newest state needs is missing or damaged.
     pub async fn run(
         &mut self,
-        session: &Session<'_>,
+        session: &BackupSession<'_>,
         repository: &Repository,
     ) -> anyhow::Result<()> {
         // The listing may miss later uploads.
@@ -59,7 +59,7 @@ impl LocationCheck {
     /// Downloads those files of the newest backup and its archive that were read longest ago.
     async fn read_back(
         &mut self,
-        session: &Session<'_>,
+        session: &BackupSession<'_>,
         repository: &Repository,
         timeline: &mut Timeline,
     ) -> anyhow::Result<()> {
@@ -103,7 +103,7 @@ impl LocationCheck {
 /// one has a state that this cluster never had, the cluster runs on a copy of the data. Then this
 /// begins a new timeline and ends the session.
 pub async fn own_timeline(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
 ) -> anyhow::Result<Timeline> {
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
@@ -138,7 +138,7 @@ pub async fn own_timeline(
 
 /// A file of the timeline with a state that this cluster never had.
 async fn foreign_file(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
     timeline: &Timeline,
 ) -> anyhow::Result<Option<Name>> {

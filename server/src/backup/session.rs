@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// The state shared by the backup tasks.
-pub struct Session<'a> {
+pub struct BackupSession<'a> {
     pub context: &'a Context,
     /// The cluster ID in hexadecimal.
     pub cluster: String,
@@ -26,7 +26,7 @@ pub struct Session<'a> {
     free_at: Cell<Instant>,
 }
 
-impl<'a> Session<'a> {
+impl<'a> BackupSession<'a> {
     /// Begins a session on the current timeline.
     pub fn new(context: &'a Context) -> Self {
         let member = &context.reader.member;

@@ -1,6 +1,6 @@
 //! Takes full backups.
 
-use super::{location_check::LocationCheck, own_hosts, session::Session};
+use super::{location_check::LocationCheck, own_hosts, session::BackupSession};
 use crate::snapshot_stream::next_piece;
 use anyhow::{Context as _, anyhow, bail};
 use aws_lc_rs::digest::Digest;
@@ -23,7 +23,7 @@ const CLOCK_SKEW_MAX: TimeDelta = TimeDelta::minutes(5);
 
 /// Takes backups as they become due, until the session ends. The location checks run here too, so
 /// that they never list the location during a deletion.
-pub async fn run(session: &Session<'_>, repository: &Repository, found: Timeline) {
+pub async fn run(session: &BackupSession<'_>, repository: &Repository, found: Timeline) {
     let context = session.context;
     if let Some(newest) = found.fulls.last() {
         context
@@ -95,7 +95,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: Timeline
 
 /// Takes a backup, and verifies the uploaded file.
 async fn take(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
     reason: Reason,
 ) -> anyhow::Result<Backup> {
@@ -159,7 +159,7 @@ async fn take(
 /// Reads an upload back, and writes its metadata. Failed requests are retried here, because each
 /// new upload would leave another copy in a bucket that forbids reads and deletions.
 async fn complete(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
     backup: &Backup,
     description: &Description,
@@ -182,7 +182,7 @@ async fn complete(
 
 /// The timelines that this one replaces. Warns if the cluster's folder has others.
 async fn superseded(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
 ) -> anyhow::Result<Vec<TimelineEnd>> {
     let mut catalog = Catalog::load(repository, Some(&session.cluster)).await?;
@@ -214,7 +214,7 @@ async fn superseded(
 
 /// Deletes old backups. A failed deletion must not count as a failed backup and cause a retry: some
 /// buckets forbid deletions, so deleting would fail every time.
-async fn prune(session: &Session<'_>, repository: &Repository) {
+async fn prune(session: &BackupSession<'_>, repository: &Repository) {
     let pruned = async {
         let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
         let own = catalog
@@ -242,7 +242,7 @@ async fn prune(session: &Session<'_>, repository: &Repository) {
 
 /// Uploads a snapshot of `view`. Returns the snapshot's size and the SHA-256 of the uploaded file.
 async fn upload(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
     view: &Arc<ReadView>,
     name: Name,
@@ -261,7 +261,7 @@ async fn upload(
 }
 
 /// Runs the first pass of an export, which yields no data but the length of the file.
-async fn measure(session: &Session<'_>, view: &Arc<ReadView>) -> anyhow::Result<Export> {
+async fn measure(session: &BackupSession<'_>, view: &Arc<ReadView>) -> anyhow::Result<Export> {
     let mut export = Export::begin(view.clone())?;
     while export.bytes() == 0 {
         let next = next_piece(&session.context.reader, export).await;
@@ -271,7 +271,7 @@ async fn measure(session: &Session<'_>, view: &Arc<ReadView>) -> anyhow::Result<
 }
 
 async fn send(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     mut export: Export,
     upload: &mut Upload,
 ) -> anyhow::Result<u64> {

@@ -1,6 +1,6 @@
 //! Runs the backup tasks for the length of a session.
 
-use super::{archive, context::Context, location_check, session::Session, snapshots};
+use super::{archive, context::Context, location_check, session::BackupSession, snapshots};
 use std::time::Duration;
 use sternpost_backup::{Keys, Repository, Scope, Timeline};
 use tokio::time::{sleep, timeout};
@@ -15,7 +15,7 @@ const OPENING: &str = "opening the backup location";
 
 /// Takes backups until the session ends.
 pub async fn run(context: &Context) {
-    let session = Session::new(context);
+    let session = BackupSession::new(context);
     tokio::select! {
         () = work(&session) => {}
         () = deadline(&session) => tracing::warn!("the backup location is slow: the last uploads are abandoned"),
@@ -24,7 +24,7 @@ pub async fn run(context: &Context) {
     context.reader.member.metrics.backup.ended();
 }
 
-async fn work(session: &Session<'_>) {
+async fn work(session: &BackupSession<'_>) {
     let Some((repository, timeline)) = session
         .ended
         .run_until_cancelled(open(session))
@@ -48,7 +48,7 @@ async fn work(session: &Session<'_>) {
 }
 
 /// Ends the session when it is time, and returns when the tasks must have finished.
-async fn deadline(session: &Session<'_>) {
+async fn deadline(session: &BackupSession<'_>) {
     while !session.has_ended() && session.context.has_duty() && session.is_on_timeline() {
         session.pause().await;
     }
@@ -60,7 +60,7 @@ async fn deadline(session: &Session<'_>) {
 }
 
 /// Opens the location. Returns `None` if the session ends first.
-async fn open(session: &Session<'_>) -> Option<(Repository, Timeline)> {
+async fn open(session: &BackupSession<'_>) -> Option<(Repository, Timeline)> {
     let plan = &session.context.plan;
     while !session.has_ended() {
         let opened = async {

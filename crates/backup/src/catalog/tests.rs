@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Goal, Location, Name, Reason, Retention, Target};
+use crate::{Location, Name, PlannedState, Reason, RestorePlan, Retention};
 use sternpost_storage::StatePoint;
 
 const DAY_SECS: i64 = 24 * 3600;
@@ -62,7 +62,7 @@ impl Files {
     async fn find(&self, moment: RestoreGoal) -> anyhow::Result<(u64, u64)> {
         let dir = tempfile::tempdir().unwrap();
         let repository = Repository::open(&Location::parse(dir.path().to_str().unwrap())?)?;
-        let target = Target::find(
+        let target = RestorePlan::find(
             &repository,
             &self.catalog(),
             &Scope::default(),
@@ -70,8 +70,8 @@ impl Files {
         )
         .await?;
         Ok(match target.goal {
-            Goal::Index(index) => (target.timeline.id, index),
-            Goal::Legacy(_) => (target.timeline.id, 0),
+            PlannedState::Index(index) => (target.timeline.id, index),
+            PlannedState::Legacy(_) => (target.timeline.id, 0),
         })
     }
 

@@ -100,11 +100,7 @@ mod tests {
             [time("latest"), revision("latest")],
             [Ok(RestoreGoal::Latest); 2]
         );
-        assert!(
-            time("2026-12-24 10:15")
-                .unwrap_err()
-                .contains("zone")
-        );
+        assert!(time("2026-12-24 10:15").unwrap_err().contains("zone"));
     }
 
     #[test]

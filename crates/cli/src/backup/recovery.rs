@@ -6,8 +6,8 @@ use anyhow::{anyhow, bail};
 use futures_util::StreamExt as _;
 use std::{env, path::Path, pin::pin};
 use sternpost_backup::{
-    Backup, Description, Entries, FetchError, Goal, Replay, RestoreGoal, Target, Timeline,
-    format_time, legacy, lineage,
+    Backup, Description, Entries, FetchError, PlannedState, Replay, RestoreGoal, RestorePlan,
+    Timeline, format_time, legacy, lineage,
 };
 use sternpost_datadir::snapshot::{self, Compactions, File};
 use sternpost_proto::internal::{Increment, timeline::Cause};
@@ -22,7 +22,7 @@ type Visit<'v, A, B> = dyn FnMut(&A, &B) -> anyhow::Result<()> + 'v;
 pub struct Recovery<'a> {
     source: &'a Backups,
     timeline: Timeline,
-    goal: Goal,
+    goal: PlannedState,
     moment: RestoreGoal,
     file: File,
     /// The full backup.
@@ -37,7 +37,7 @@ pub struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     /// Finds the state at a moment, and downloads the full backup for it.
     pub fn open(source: &'a Backups, moment: Option<RestoreGoal>) -> anyhow::Result<Self> {
-        let Target { timeline, goal, .. } = source.target(&source.scope, moment)?;
+        let RestorePlan { timeline, goal, .. } = source.target(&source.scope, moment)?;
         Self::of(
             source,
             timeline,
@@ -50,15 +50,15 @@ impl<'a> Recovery<'a> {
     pub fn of(
         source: &'a Backups,
         mut timeline: Timeline,
-        goal: Goal,
+        goal: PlannedState,
         moment: RestoreGoal,
     ) -> anyhow::Result<Self> {
         // The first reason, other than damage, why a backup could not be used.
         let mut obstacle = None;
         loop {
             let full = match &goal {
-                Goal::Legacy(files) => files.full.clone(),
-                Goal::Index(index) => {
+                PlannedState::Legacy(files) => files.full.clone(),
+                PlannedState::Index(index) => {
                     let base = timeline.base_of(*index).map(|base| base.backup.clone());
                     base.ok_or_else(|| {
                         obstacle
@@ -107,14 +107,14 @@ impl<'a> Recovery<'a> {
         checked.map_err(|error| anyhow!("{} is damaged: {error}", self.full))?;
         let mut replay = Replay::new(compactions);
         match &self.goal {
-            &Goal::Index(index) => {
+            &PlannedState::Index(index) => {
                 self.each_increment(index, &mut |entries| {
                     replay.apply(entries, store).map_err(anyhow::Error::from)
                 })?;
                 let name = format!("{}:{}", self.timeline.id, self.reached.digest);
                 store.reset_digest(name.as_bytes());
             }
-            Goal::Legacy(files) => {
+            PlannedState::Legacy(files) => {
                 let mut replay = legacy::Replay::new(&snapshot::leases(&self.file)?);
                 self.each_legacy_part(files.increments.clone(), &mut |increment, part| {
                     replay.apply(increment, *part, store)
@@ -135,13 +135,13 @@ impl<'a> Recovery<'a> {
     pub fn each_row(&mut self, visit: &mut Visit<'_, [u8], [u8]>) -> anyhow::Result<()> {
         self.file.each(b"key", visit)?;
         match &self.goal {
-            &Goal::Index(index) => self.each_increment(index, &mut |entries| {
+            &PlannedState::Index(index) => self.each_increment(index, &mut |entries| {
                 entries
                     .rows()
                     .iter()
                     .try_for_each(|row| visit(&row.key, &row.value))
             }),
-            Goal::Legacy(files) => {
+            PlannedState::Legacy(files) => {
                 self.each_legacy_part(files.increments.clone(), &mut |increment, part| {
                     part.rows(increment)
                         .try_for_each(|row| visit(&row.key, &row.value))
@@ -159,8 +159,10 @@ impl<'a> Recovery<'a> {
     pub fn summary(&self) -> String {
         let (revision, time) = (self.reached.revision, format_time(self.reached_unix_millis));
         let flags = match self.goal {
-            Goal::Index(index) => format!("--at-point {}", self.timeline.point(index)),
-            Goal::Legacy(_) => format!("--timeline {} --at-revision {revision}", self.timeline.id),
+            PlannedState::Index(index) => format!("--at-point {}", self.timeline.point(index)),
+            PlannedState::Legacy(_) => {
+                format!("--timeline {} --at-revision {revision}", self.timeline.id)
+            }
         };
         format!(
             "this is cluster {} at revision {revision} as of {time}; for the same state, pass {flags}",

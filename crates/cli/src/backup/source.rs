@@ -1,7 +1,9 @@
 //! An open location with its timelines.
 
 use super::runtime;
-use sternpost_backup::{Catalog, Keys, Location, Repository, RestoreGoal, Scope, Target, Timeline};
+use sternpost_backup::{
+    Catalog, Keys, Location, Repository, RestoreGoal, RestorePlan, Scope, Timeline,
+};
 use tokio::runtime::Runtime;
 
 /// The backups that a URL refers to.
@@ -39,10 +41,17 @@ impl Backups {
     }
 
     /// Finds the state to restore, and prints the warnings about it.
-    pub fn target(&self, scope: &Scope, moment: Option<RestoreGoal>) -> anyhow::Result<Target> {
-        let target =
-            self.runtime
-                .block_on(Target::find(&self.repository, &self.catalog, scope, moment))?;
+    pub fn target(
+        &self,
+        scope: &Scope,
+        moment: Option<RestoreGoal>,
+    ) -> anyhow::Result<RestorePlan> {
+        let target = self.runtime.block_on(RestorePlan::find(
+            &self.repository,
+            &self.catalog,
+            scope,
+            moment,
+        ))?;
         for warning in &target.warnings {
             eprintln!("warning: {warning}");
         }

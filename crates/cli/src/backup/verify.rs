@@ -4,7 +4,7 @@ use super::{Backups, IdentityFlag, Recovery, TimelineFlag, location, recovery::h
 use crate::{failure::Failure, print::length};
 use anyhow::anyhow;
 use clap::Args;
-use sternpost_backup::{Description, Goal, RestoreGoal, Scope, Target, Timeline};
+use sternpost_backup::{Description, PlannedState, RestoreGoal, RestorePlan, Scope, Timeline};
 use sternpost_storage::{Importer, StorageOptions};
 
 /// Check that the backups and the archive can be restored
@@ -68,7 +68,7 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> anyhow::Result<Stri
         timeline: Some(timeline.id),
         ..source.scope.clone()
     };
-    let Target { goal: latest, .. } = source.target(&scope, None)?;
+    let RestorePlan { goal: latest, .. } = source.target(&scope, None)?;
     let mut report = String::new();
     for (number, full) in timeline.fulls.iter().enumerate() {
         let next = timeline.fulls.get(number + 1);
@@ -82,7 +82,7 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> anyhow::Result<Stri
         let recovery = Recovery::of(
             source,
             alone,
-            Goal::Index(index),
+            PlannedState::Index(index),
             RestoreGoal::Point(timeline.point(index)),
         );
         let recovery =
@@ -92,7 +92,7 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> anyhow::Result<Stri
             next.filter(|_| index == end).map(|next| &next.description),
         )?;
     }
-    if matches!(latest, Goal::Legacy(_)) {
+    if matches!(latest, PlannedState::Legacy(_)) {
         report += &replay(
             Recovery::of(source, timeline.clone(), latest, RestoreGoal::Latest)?,
             None,

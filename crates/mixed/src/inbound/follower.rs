@@ -21,7 +21,7 @@ const PENDING_MAX: usize = 32;
 const SILENT_ELECTIONS: u32 = 3;
 
 /// A stream of requests to openraft. It ends at the first one that fails.
-struct Session {
+struct AppendSession {
     /// `responses` bounds it.
     requests: mpsc::UnboundedSender<pb::AppendRequest>,
     answers: Incoming<'static, pb::AppendResponse>,
@@ -32,7 +32,7 @@ struct Session {
 pub(super) struct Follower {
     local: Arc<Local>,
     link: Arc<Link>,
-    session: Option<Session>,
+    session: Option<AppendSession>,
     /// The earliest entry of the leader's term that this member has seen.
     term_start: Option<pb::LogId>,
     silent_until: Option<Instant>,
@@ -242,11 +242,11 @@ impl Follower {
         Some(())
     }
 
-    fn open(&self) -> Result<Session, PeerError> {
+    fn open(&self) -> Result<AppendSession, PeerError> {
         let (requests, mut queued) = mpsc::unbounded_channel();
         let queued = stream::poll_fn(move |context| queued.poll_recv(context)).map(Ok);
         let endpoint = self.local.node.endpoint();
-        Ok(Session {
+        Ok(AppendSession {
             requests,
             answers: endpoint.append(&self.link.remote(), queued.boxed())?,
             responses: VecDeque::new(),
@@ -304,7 +304,9 @@ async fn payload(local: &Local, received: Entry, commit: u64) -> anyhow::Result<
     }
     let change = change::decode(&received.data, local.learners_max)?;
     let (node, index) = (&local.node, received.index);
-    let made = node.entry_of_change(index, (&change, received.data), index <= commit).await?;
+    let made = node
+        .entry_of_change(index, (&change, received.data), index <= commit)
+        .await?;
     Ok(Payload::EtcdChange(Box::new(made)))
 }
 
