@@ -57,7 +57,7 @@ impl World {
     async fn put(&mut self) {
         let key = format!(
             "{}{}",
-            PREFIXES.choose(&mut self.rng).unwrap(),
+            PREFIXES.choose(&mut self.rng).expect("a choice"),
             self.rng.random_range(0..4)
         );
         let (bytes, has_lease) = (self.rng.random_range(0..2000), self.rng.random_bool(0.3));
@@ -107,16 +107,16 @@ impl World {
     }
 
     fn delete(&mut self) {
-        let prefix = PREFIXES.choose(&mut self.rng).unwrap();
+        let prefix = PREFIXES.choose(&mut self.rng).expect("a choice");
         etcdctl(self.target.endpoint(), &format!("del --prefix {prefix}"));
         self.keys.retain(|key, _| !key.starts_with(prefix));
     }
 
     fn change_quota(&mut self) {
-        let prefix = *PREFIXES.choose(&mut self.rng).unwrap();
+        let prefix = *PREFIXES.choose(&mut self.rng).expect("a choice");
         let (kind, max) = *[("quota-keys", 6), ("quota-bytes", 6000)]
             .choose(&mut self.rng)
-            .unwrap();
+            .expect("a choice");
         if self.rng.random_bool(0.4) && self.quotas.remove(&(prefix, kind)).is_some() {
             self.limit(&format!("remove --prefix {prefix} --kind {kind}"));
         } else {
@@ -164,7 +164,7 @@ impl World {
 
     fn check(&self) {
         let listed = json(&self.limit("list -w json"));
-        let listed = listed.as_array().unwrap().iter();
+        let listed = listed.as_array().expect("a list").iter();
         let listed =
             listed.map(|it| serde_json::json!([it["prefix"], it["kind"], it["limit"], it["used"]]));
         let expected = self.quotas.iter();

@@ -165,10 +165,6 @@ fn inconsistent_flags_get_one_line_and_code_1() {
             "--compact-hash-check-time must be >0 (set to 0s)",
         ),
         (
-            "--log-outputs=default,stderr",
-            "--log-outputs: multi logoutput for \"default\" is not supported yet",
-        ),
-        (
             "--config-file=/nope",
             "open /nope: no such file or directory",
         ),
@@ -179,6 +175,19 @@ fn inconsistent_flags_get_one_line_and_code_1() {
         (
             "foo",
             "\"foo\" is not a valid flag; `sternpost help` lists the commands",
+        ),
+    ];
+    for (line, text) in table {
+        assert_eq!(refused(line, &[]), (1, text.to_owned()), "{line}");
+    }
+}
+
+#[test]
+fn inconsistent_log_outputs_get_one_line_and_code_1() {
+    let table = [
+        (
+            "--log-outputs=default,stderr",
+            "--log-outputs: multi logoutput for \"default\" is not supported yet",
         ),
         (
             "--enable-log-rotation --log-outputs=x --log-rotation-config-json={\"maxsize\":-1}",

@@ -79,10 +79,8 @@ pub(crate) fn record(digest: u32, record: DigestRecord<'_>) -> u32 {
             raised,
         } => {
             out.push(b'a');
-            numbers(
-                &mut out,
-                [member as i64, i64::from(kind), i64::from(raised)],
-            );
+            let fields = [member as i64, i64::from(kind), i64::from(raised)];
+            numbers(&mut out, fields);
         }
         DigestRecord::Compaction { revision } => {
             out.push(b'c');

@@ -162,7 +162,7 @@ async fn wave(cluster: &mut Cluster, requests: &mut Requests) {
         let nth = requests.rng.random_range(0..3);
         let patience = *[PATIENCE, PATIENCE, PATIENCE / 4, PATIENCE / 40]
             .choose(&mut requests.rng)
-            .unwrap();
+            .expect("a choice");
         let raw = RawGrpcClient::connect(cluster.endpoint(nth)).await;
         let call = send(
             raw,
