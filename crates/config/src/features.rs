@@ -1,6 +1,6 @@
 //! `--feature-gates`: etcd's feature gates, and which of them have an effect in Sternpost.
 
-use super::values::Format;
+use super::values::{Format, ValueError};
 
 /// The maturity of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ const fn gate(name: &'static str, stage: Stage, default: bool) -> Gate {
 /// causes a compiler cycle error in a clean build.
 const GATES_COUNT: usize = 9;
 
-/// All gates. Unlike in etcd, LeaseCheckpoint is on by default (see docs/compat.md).
+/// All gates. Unlike in etcd, LeaseCheckpoint is on by default (see docs/reference/compat.md).
 pub const GATES: [Gate; GATES_COUNT] = [
     gate("CompactHashCheck", Stage::Alpha, false),
     gate("FastLeaseKeepAlive", Stage::Beta, true),
@@ -94,8 +94,8 @@ impl Format for Features {
     type Value = Self;
     const PLACEHOLDER: &'static str = "Name=true|false,…";
 
-    fn parse(text: &str) -> Result<Self, String> {
-        Self(GATES.map(|gate| gate.default)).with(text)
+    fn parse(text: &str) -> Result<Self, ValueError> {
+        Ok(Self(GATES.map(|gate| gate.default)).with(text)?)
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     fn unknown_gates_stop_the_start() {
         assert_eq!(
             Features::parse("Nope=true"),
-            Err("unrecognized feature gate: Nope".to_owned())
+            Err("unrecognized feature gate: Nope".into())
         );
         assert!(Features::parse("LeaseCheckpoint").is_err());
         assert!(Features::parse("LeaseCheckpoint=maybe").is_err());

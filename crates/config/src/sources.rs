@@ -45,7 +45,7 @@ pub enum EarlyExit {
 
 /// Reads and checks all settings. `arguments` doesn't contain the program's name.
 pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Loaded, EarlyExit> {
-    let mut reader = Reader {
+    let mut reader = SettingsReader {
         config: Config::bare(),
         given: BTreeSet::new(),
         notices: Vec::new(),
@@ -170,12 +170,14 @@ fn unexpected_argument(word: &str) -> EarlyExit {
     EarlyExit::Refuse {
         config: Box::default(),
         notices: Vec::new(),
-        why: invalid_config(format!("{word:?} is not a valid flag")),
+        why: invalid_config(format!(
+            "{word:?} is not a valid flag; `sternpost help` lists the commands"
+        )),
     }
 }
 
 /// Collects settings from all sources.
-pub(super) struct Reader {
+pub(super) struct SettingsReader {
     config: Config,
     /// The flags that were set explicitly.
     pub(super) given: BTreeSet<String>,
@@ -184,7 +186,7 @@ pub(super) struct Reader {
     gates: Vec<String>,
 }
 
-impl Reader {
+impl SettingsReader {
     fn line(&mut self, line: BTreeMap<String, String>) -> Result<(), FlagError> {
         for (name, value) in line {
             self.set(&name, &value).map_err(|bad| {
@@ -300,7 +302,7 @@ impl Reader {
         };
         let what = match flag.status {
             Status::Ignored => "ignored: it has no effect in Sternpost",
-            Status::Built | Status::NotApplicable => return,
+            Status::Supported | Status::NotApplicable => return,
         };
         self.notices
             .push(ConfigMessage::new(format!("--{name} is {what}")));

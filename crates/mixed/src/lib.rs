@@ -1,5 +1,5 @@
 //! Mixed mode: lets this member take part in a cluster whose other members may run etcd 3.5 to 3.7
-//! (docs/architecture/mixed.md).
+//! (docs/internals/mixed.md).
 //!
 //! openraft runs as always, and the log has Sternpost's commands. This crate translates at the
 //! edge. Sternpost members keep using gRPC with each other.
@@ -28,7 +28,7 @@ mod running;
 #[cfg(feature = "testing")]
 pub use codec::fuzz::fuzz_etcd_messages;
 pub use comparison::{Agreement, Comparison};
-pub use inbound::Host;
+pub use inbound::{Host, PromoteError};
 pub use network::Network;
 pub use outbound::{EtcdMember, ask_for_members, wait_until_added};
 pub use running::Mixed;

@@ -5,7 +5,7 @@
 //! concurrently. That changes only the speed of a read, never its result.
 
 use super::{
-    range::Source,
+    source::Source,
     visit::{Values, Visit},
 };
 use crate::{
@@ -175,7 +175,7 @@ mod tests {
         let source = Source {
             read: &disk,
             counts: None,
-            bookmarks: None,
+            page_counts: None,
             ..view.source()
         };
         let expected = view.range(&request).unwrap();

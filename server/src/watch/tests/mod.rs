@@ -4,12 +4,13 @@
 mod backpressure;
 mod catch_up;
 mod golden;
-mod handover;
+mod interleavings;
 mod read_ahead;
 
 use super::{
     backlog::Backlog,
-    delivery::{CreateRequest, Delivery, Limits, SessionKey},
+    delivery::{CreateRequest, Delivery, SessionKey},
+    limits::Limits,
     memory::QueueMemory,
     permission::Permission,
     previous::PreviousLimits,

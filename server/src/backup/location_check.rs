@@ -1,31 +1,32 @@
 //! Checks that the location still restores the newest state, and that the timeline's files are
 //! states of this cluster.
 
-use super::{increments, own_hosts, session::Session};
+use super::{increments, own_hosts, session::BackupSession};
 use crate::cluster;
+use anyhow::anyhow;
 use std::{collections::BTreeMap, time::Duration};
 use sternpost_backup::{Catalog, Name, Repository, Timeline};
 use sternpost_storage::StatePoint;
 use tokio::time::Instant;
 
-/// The time between audits, as a multiple of the archive's interval.
+/// The time between checks, as a multiple of the archive's interval.
 const INTERVALS: u32 = 60;
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// The most bytes and files that one audit downloads.
+/// The most bytes and files that one check downloads.
 const READ_BYTES_MAX: u64 = 64 << 20;
 const READ_FILES_MAX: usize = 256;
 
-/// The audits of one session.
+/// The checks of one session.
 #[derive(Default)]
-pub struct Audit {
+pub struct LocationCheck {
     last_at: Option<Instant>,
     /// When each file of the current chain was last read.
     read_at: BTreeMap<Name, Instant>,
 }
 
-impl Audit {
-    /// Whether it is time for the next audit.
-    pub fn is_due(&self, session: &Session<'_>) -> bool {
+impl LocationCheck {
+    /// Whether it is time for the next check.
+    pub fn is_due(&self, session: &BackupSession<'_>) -> bool {
         let interval = session
             .context
             .plan
@@ -38,9 +39,9 @@ impl Audit {
     /// Asks for a full backup if a file that the newest state needs is missing or damaged.
     pub async fn run(
         &mut self,
-        session: &Session<'_>,
+        session: &BackupSession<'_>,
         repository: &Repository,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         // The listing may miss later uploads.
         let archived = session.archived();
         let mut timeline = own_timeline(session, repository).await?;
@@ -58,10 +59,10 @@ impl Audit {
     /// Downloads those files of the newest backup and its archive that were read longest ago.
     async fn read_back(
         &mut self,
-        session: &Session<'_>,
+        session: &BackupSession<'_>,
         repository: &Repository,
         timeline: &mut Timeline,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let Some(full) = timeline.fulls.last().cloned() else {
             return Ok(());
         };
@@ -102,9 +103,9 @@ impl Audit {
 /// one has a state that this cluster never had, the cluster runs on a copy of the data. Then this
 /// begins a new timeline and ends the session.
 pub async fn own_timeline(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
-) -> Result<Timeline, String> {
+) -> anyhow::Result<Timeline> {
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
     let member = &session.context.reader.member;
@@ -130,20 +131,20 @@ pub async fn own_timeline(
         shared,
     )
     .await;
-    begun.map_err(|error| error.text().to_owned())?;
+    begun.map_err(|error| anyhow!("{}", error.text()))?;
     session.ended.cancel();
-    Err("the cluster has begun a new timeline".to_owned())
+    Err(anyhow!("the cluster has begun a new timeline"))
 }
 
 /// A file of the timeline with a state that this cluster never had.
 async fn foreign_file(
-    session: &Session<'_>,
+    session: &BackupSession<'_>,
     repository: &Repository,
     timeline: &Timeline,
-) -> Result<Option<Name>, String> {
+) -> anyhow::Result<Option<Name>> {
     let node = &session.context.reader.member.node;
     // All listed states were committed, so a view taken after `read_index` has passed them.
-    node.read_index().await.map_err(|error| error.to_string())?;
+    node.read_index().await?;
     let (now, journal) = (node.reads().view().point(), node.reads().journal());
     let is_foreign = |point: StatePoint| match journal.point(point.index) {
         Some(own) => own != point,

@@ -1,6 +1,6 @@
 //! Runs the steps of a migration, from its first request until the copy is finished.
 
-use super::{
+use crate::{
     compare::{Equal, compare},
     errors::MigrateError,
     fetch,
@@ -12,6 +12,7 @@ use super::{
     stop_signal::StopSignal,
     write_block::WriteBlock,
 };
+use anyhow::anyhow;
 use std::{
     path::Path,
     sync::Arc,
@@ -81,7 +82,7 @@ pub struct Report {
 }
 
 /// The state of a migration. It is kept if the copy has to start again from a new snapshot.
-pub struct Session<'a> {
+pub struct MigrationSession<'a> {
     source: Arc<SourceCluster>,
     runtime: &'a Runtime,
     options: &'a MigrateOptions,
@@ -98,7 +99,7 @@ pub struct Session<'a> {
     caught_up: bool,
 }
 
-impl<'a> Session<'a> {
+impl<'a> MigrationSession<'a> {
     /// A migration that has not sent any request yet.
     pub fn new(
         source: Arc<SourceCluster>,
@@ -141,7 +142,7 @@ impl<'a> Session<'a> {
         let users = self.runtime.block_on(self.source.users())?;
         let before = self.runtime.block_on(self.source.revision())?;
         let journal = Journal::create(&scratch.join("changes"))
-            .map_err(|error| format!("{}: {error}", scratch.display()))?;
+            .map_err(|error| anyhow!("{}: {error}", scratch.display()))?;
         let journal = Arc::new(journal);
         let following = follow(self.source.clone(), before + 1, journal.clone());
         let _following = AbortOnDropHandle::new(self.runtime.spawn(following));
