@@ -16,6 +16,10 @@ use sternpost_proto::internal::{Command, CommandHeader};
 use sternpost_storage::{Applied, Rejection};
 use tokio::sync::Notify;
 
+/// A command stays for this many sweeps even if its caller has gone. It then keeps its slot, so a
+/// slow leader gets no more commands from clients that cancel.
+const SWEEPS_MIN: u8 = 10;
+
 /// Forwarded proposals, by the ID in their command's header.
 pub(crate) struct Forwarded {
     member: u64,
@@ -37,6 +41,8 @@ struct Sent {
     /// The original proposal, without a fence (the term in `proposed_in_term`).
     data: Data,
     term: u64,
+    /// How many sweeps it has seen.
+    sweeps: u8,
 }
 
 impl Forwarded {
@@ -77,6 +83,7 @@ impl Forwarded {
         vacant.insert(Sent {
             data: data.clone(),
             term,
+            sweeps: 0,
         });
         self.count(&table);
         Ok(id)
@@ -174,14 +181,17 @@ impl Forwarded {
 
     /// Removes the commands whose callers have stopped waiting.
     pub(crate) fn sweep(&self, counters: &NodeCounters) {
-        self.remove(counters, Data::is_abandoned);
+        self.remove(counters, |sent| {
+            sent.sweeps = sent.sweeps.saturating_add(1);
+            sent.sweeps > SWEEPS_MIN && sent.data.is_abandoned()
+        });
     }
 
-    fn remove(&self, counters: &NodeCounters, which: impl Fn(&Data) -> bool) {
+    fn remove(&self, counters: &NodeCounters, which: impl Fn(&mut Sent) -> bool) {
         let mut table = self.table.lock();
         let gone: Vec<Data> = table
             .sent
-            .extract_if(|_, sent| which(&sent.data))
+            .extract_if(|_, sent| which(sent))
             .map(|(_, sent)| sent.data)
             .collect();
         self.count(&table);
@@ -298,7 +308,10 @@ mod tests {
         let counters = NodeCounters::default();
         counters.add_in_flight(1, proposal(3).0.encoded().len());
         drop(outcomes);
-        pending.sweep(&counters);
+        for _ in 0..=SWEEPS_MIN {
+            assert!(!pending.is_empty());
+            pending.sweep(&counters);
+        }
         assert!(pending.is_empty());
         assert_eq!(counters.admit(), Ok(()));
     }
