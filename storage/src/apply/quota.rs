@@ -85,11 +85,16 @@ fn effects(txn: &WriteTxn<'_>, prefix: &[u8], writes: &[Write<'_>]) -> Result<Ef
                 for (_, (_, after)) in from_start.take_while(|(key, _)| span.contains(key)) {
                     *after = None;
                 }
-                current::walk(&read, Some(txn.counts()), span, Values::Load, &mut |it| {
-                    if it.key.starts_with(prefix) {
-                        let key = Bytes::copy_from_slice(it.key);
-                        effects.insert(key, (Some(it.value.len()), None));
+                let first = prefix.max(&delete.key);
+                if !span.contains(first) {
+                    continue;
+                }
+                let inside = KeySpan::new(first, &delete.range_end);
+                current::walk(&read, Some(txn.counts()), inside, Values::Load, &mut |it| {
+                    if !it.key.starts_with(prefix) {
+                        return Ok(ControlFlow::Break(()));
                     }
+                    effects.insert(Bytes::copy_from_slice(it.key), (Some(it.value.len()), None));
                     Ok(ControlFlow::Continue(()))
                 })?;
             }
