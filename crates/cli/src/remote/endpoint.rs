@@ -48,12 +48,15 @@ impl<'a> Endpoint<'a> {
         message: Q,
         method: impl AsyncFn(Channel, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, RemoteError> {
+        let had_token = self.token.borrow().is_some();
         let mut answer = match self.log_in_first().await {
             Ok(()) => self.send(limit, &message, &method).await,
             Err(status) => Err(status),
         };
+        let is_token_new = !had_token && self.token.borrow().is_some();
+        let is_denied = |status| matches!(cause::of_response(status), RemoteError::Denied(_));
         if let (Err(status), Some(login)) = (&answer, &self.cluster.login)
-            && (needs_login(status) || matches!(cause::of_response(status), RemoteError::Denied(_)))
+            && (needs_login(status) || !is_token_new && is_denied(status))
         {
             let token = self.log_in(login).await?;
             self.token.replace(Some(token));
