@@ -83,6 +83,11 @@ pub fn import_limits(file: &File, store: &mut Importer) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether the file has such rules.
+pub fn has_limits(file: &File) -> anyhow::Result<bool> {
+    Ok(file.value(META, LIMITS)?.is_some())
+}
+
 fn import_leases(file: &File, store: &mut Importer) -> anyhow::Result<()> {
     let imported = leases(file)?
         .into_iter()

@@ -22,8 +22,8 @@ pub use export::{Export, Piece};
 pub use file::File;
 pub use hash::{HashKv, hash_kv};
 pub use import::{
-    Compactions, import, import_auth, import_auth_rows, import_limits, import_without_alarms,
-    leases,
+    Compactions, has_limits, import, import_auth, import_auth_rows, import_limits,
+    import_without_alarms, leases,
 };
 pub use origin::{Origin, origin};
 pub use status::status;

@@ -70,6 +70,11 @@ impl Database {
         if let Some(version) = self.file.value("cluster", "clusterVersion")? {
             store.cluster_version(&String::from_utf8_lossy(&version));
         }
+        if snapshot::has_limits(&self.file)? {
+            tracing::warn!(
+                "the rules of `sternpost limit` in etcd's data are dropped: set them again"
+            );
+        }
         snapshot::import(&self.file, &mut store, &mut |bytes| {
             on_progress(bytes as u64)
         })?;
