@@ -132,7 +132,8 @@ add_unused_parts() {
     rm -rf "$work" && mkdir -p "$work"
     echo "compiling the unused parts of RocksDB, once for this machine"
     grep -E "^($LEFT_OUT)\.cc$" "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' >"$work/unused.cc"
-    "$compiler" "${flags[@]}" -O0 "-I$rocksdb/rocksdb/include" "-I$rocksdb/rocksdb" -c "$work/unused.cc" -o "$work/unused.o"
+    flags+=("-I$rocksdb/rocksdb/include" "-I$rocksdb/rocksdb" "-I$(sources lz4-sys)/liblz4/lib" "-I$(sources zstd-sys)/zstd/lib")
+    "$compiler" "${flags[@]}" -O0 -c "$work/unused.cc" -o "$work/unused.o"
     cp "$libraries/librocksdb.a" "$work/"
     ar rs "$work/librocksdb.a" "$work/unused.o"
     rm "$work"/unused.*
