@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use sternpost_conformance::binaries;
 use sternpost_conformance::snapshots::{ToolOutput, compare, run, save, work::work};
-use sternpost_conformance::target::{Kind, Plan};
+use sternpost_conformance::target::{Kind, Plan, Target};
 use tempfile::TempDir;
 
 /// Command lines for which both tools give the same results. `FILE` stands for a snapshot, `DIR`
@@ -270,5 +270,26 @@ fn root_leaves_no_files_that_the_member_cannot_read() {
     let output = run(&tools.ours, &["defrag", "--data-dir", &data]);
     assert_eq!(output.code, 0, "{}", output.errors);
     let foreign = run(Path::new("find"), &[&data, "!", "-uid", OWNER]);
+    assert_eq!((foreign.code, foreign.answer.as_str()), (0, ""));
+}
+
+#[test]
+fn a_backup_by_root_belongs_to_the_owner_of_its_directory() {
+    const OWNER: &str = "65534";
+    let (server, backups) = (Target::fresh(Kind::Sternpost), TempDir::new().unwrap());
+    let backups = backups.path().display().to_string();
+    if run(Path::new("chown"), &[OWNER, &backups]).code != 0 {
+        sternpost_conformance::skip("only root can change the owner of files");
+        return;
+    }
+    let mut save = std::process::Command::new(binaries::sternpost());
+    save.args(["backup", "save", "--url", &backups]);
+    assert!(
+        save.env("ETCDCTL_ENDPOINTS", server.endpoint())
+            .status()
+            .unwrap()
+            .success()
+    );
+    let foreign = run(Path::new("find"), &[&backups, "!", "-uid", OWNER]);
     assert_eq!((foreign.code, foreign.answer.as_str()), (0, ""));
 }

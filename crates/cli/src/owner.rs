@@ -24,3 +24,18 @@ pub fn restore_owner(dir: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Like [`restore_owner`], also for the folders in `dir`. Only root can change owners.
+pub fn restore_owner_of_folders(dir: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    restore_owner(dir)?;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            restore_owner(&entry.path())?;
+        }
+    }
+    Ok(())
+}

@@ -76,9 +76,9 @@ pub struct Save {
     /// Directory or URL of the backups
     #[arg(long, required = true)]
     url: String,
-    /// Endpoints of the cluster, as HOST:PORT,...
-    #[arg(long, default_value = "127.0.0.1:2379")]
-    endpoints: String,
+    /// Endpoints of the cluster, as HOST:PORT,... [default: ETCDCTL_ENDPOINTS, or 127.0.0.1:2379]
+    #[arg(long)]
+    endpoints: Option<String>,
     /// Encrypt the backup for these age public keys, separated by commas
     #[arg(long, value_name = "KEYS", value_delimiter = ',')]
     recipients: Vec<String>,
@@ -103,7 +103,9 @@ impl BackupCommand {
 impl Save {
     fn run(&self, form: &str) -> Result<String, Failure> {
         let location = location(&self.url)?;
-        let source = self.source.options("--endpoints", &self.endpoints);
+        let endpoints = crate::source::given(&self.endpoints, "ETCDCTL_ENDPOINTS");
+        let endpoints = endpoints.as_deref().unwrap_or("127.0.0.1:2379");
+        let source = self.source.options("--endpoints", endpoints);
         let source = source.map_err(Failure::arguments)?;
         let recipients = Recipients::parse(&self.recipients);
         let recipients =
@@ -171,7 +173,14 @@ fn save(
     }
     let mut sent = progress("uploading", bytes.len());
     let mut on_progress = |bytes| sent.reach(bytes);
-    runtime.block_on(backups.save(&path, &description, name, &mut on_progress))
+    let saved = runtime.block_on(backups.save(&path, &description, name, &mut on_progress));
+    // A file that the members can't read would stop their backups.
+    if let Location::Directory(dir) = &location
+        && let Err(error) = crate::owner::restore_owner_of_folders(dir.as_ref())
+    {
+        eprintln!("warning: can't give the backup to the owner of {dir}: {error}");
+    }
+    saved
 }
 
 /// Warns if a backup from before `begun` has a later state than the new backup `name`.
