@@ -133,12 +133,12 @@ groups:
 
       # Backups. Only one member takes them, so the others have 0.
       - alert: BackupsFail
-        expr: >-
-          time() - max by (job) (sternpost_backup_failing_since_timestamp_seconds{job="etcd"}) > 600
-          and max by (job) (sternpost_backup_failing_since_timestamp_seconds{job="etcd"}) > 0
+        # The metric begins anew when another member tries.
+        expr: max by (job) (max_over_time(sternpost_backup_failing_since_timestamp_seconds{job="etcd"}[2m])) > 0
+        for: 12m
         labels: {severity: warning}
         annotations:
-          summary: Backups have failed for {{ $value | humanizeDuration }}.
+          summary: Backups have failed for ten minutes.
           description: The log of the member where this metric is not 0 names the error. Clients are not affected.
           runbook_url: docs/operating/runbook.md#backupsfail
       - alert: BackupsMissing
