@@ -97,7 +97,8 @@ async fn client_connections_are_closed_to_free_descriptors_for_files() {
     set_limit(server.target.pid(), 200);
     wait::until("closed connections to free descriptors", TIMEOUT, || {
         let log = server.target.log_text();
-        log.contains("file descriptor limit reached").then_some(())
+        log.contains("closed the newest client connections")
+            .then_some(())
     });
     put(&mut client, PUTS).await;
     assert!(!server.target.has_ended());

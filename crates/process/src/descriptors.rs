@@ -18,9 +18,16 @@ use std::{
 /// The descriptor limit must be higher than this, or no descriptors would be left for clients. etcd
 /// also refuses to start with such a low limit.
 const LIMIT_MIN: u64 = 150;
-/// Reserved for log segments, for the tables of a flush or compaction, for snapshots in transfer,
-/// and for outgoing connections.
+/// Reserved for the tables of a flush or compaction, for snapshots in transfer, and for outgoing
+/// connections.
 const RESERVED_FILES: u64 = 32;
+/// Each segment of the raft log stays open, and there are many while a snapshot is sent.
+const SEGMENTS_SHARE: u64 = 16;
+const SEGMENTS_MAX: u64 = 1000;
+/// RocksDB rounds up the capacity of each shard of its table cache.
+const TABLE_CACHE_SHARDS: u64 = 64;
+/// Even at the lowest limit, clients get the rest.
+const RESERVED_PERCENT_MAX: u64 = 55;
 /// Reserved for incoming connections from other members.
 const RESERVED_PEERS: usize = 24;
 /// Reserved for health probes and scrapes on the metrics URLs.
@@ -114,7 +121,7 @@ impl ConnectionSlots {
     }
 
     fn take_below(&self, descriptor: RawFd, limit: u64) -> Option<ConnectionSlot> {
-        let reserved = RESERVED_FILES + tables(limit) + (RESERVED_PEERS + RESERVED_PROBES) as u64;
+        let reserved = files(limit) + (RESERVED_PEERS + RESERVED_PROBES) as u64;
         let is_client = self.share == ListenerClass::Clients;
         let slot = |reserve| ConnectionSlot { reserve, is_client };
         if leaves_free(descriptor, reserved, limit) {
@@ -172,6 +179,14 @@ pub fn threads_max() -> usize {
     usize::try_from(limit() / THREADS_SHARE).unwrap_or(usize::MAX)
 }
 
+/// The reserve for files.
+fn files(limit: u64) -> u64 {
+    let segments = (limit / SEGMENTS_SHARE).min(SEGMENTS_MAX);
+    let wanted = RESERVED_FILES + segments + tables(limit).next_multiple_of(TABLE_CACHE_SHARDS);
+    let all_max = limit.saturating_mul(RESERVED_PERCENT_MAX) / 100;
+    wanted.min(all_max.saturating_sub((RESERVED_PEERS + RESERVED_PROBES) as u64))
+}
+
 fn tables(limit: u64) -> u64 {
     (limit / TABLES_SHARE).clamp(TABLES_MIN, TABLES_MAX)
 }
@@ -199,7 +214,7 @@ mod tests {
             let full = full.unwrap();
             // Despite the reserves, clients get more than 40 % of the descriptors.
             assert!(full as u64 > limit * 2 / 5, "{limit}: {full}");
-            let files = RESERVED_FILES + tables(limit);
+            let files = files(limit);
             let mut next = full + i32::try_from(files - FREE_MIN).unwrap();
             let mut taken = Vec::new();
             for (places, reserved) in [(&probes, RESERVED_PROBES), (&peers, RESERVED_PEERS)] {
