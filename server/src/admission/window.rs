@@ -9,12 +9,18 @@ use std::{ops::RangeInclusive, time::Duration};
 /// A latency up to this one never shrinks the window.
 const LATENCY_TOLERATED: Duration = Duration::from_millis(20);
 
+/// A backlog hides that the cluster has become faster. So a window that tolerates a longer latency
+/// starts anew after this many times its size.
+const PROBE_ROUNDS: u64 = 64;
+
 /// The size of a window, within its bounds.
 pub struct Window {
     size: u64,
     bounds: RangeInclusive<u64>,
     /// The estimated latency without a backlog.
     base: Duration,
+    /// The work that has completed since the last probe.
+    completed: u64,
 }
 
 impl Window {
@@ -24,6 +30,7 @@ impl Window {
             size: min,
             bounds: min..=max.max(min),
             base: LATENCY_TOLERATED,
+            completed: 0,
         }
     }
 
@@ -40,7 +47,10 @@ impl Window {
     pub(super) fn adapt(&mut self, weight: u64, took: Duration, is_full: bool) {
         let (min, max) = (*self.bounds.start(), *self.bounds.end());
         self.base = self.base.min(took);
-        if took <= LATENCY_TOLERATED.max(2 * self.base) {
+        self.completed = self.completed.saturating_add(weight);
+        if 2 * self.base > LATENCY_TOLERATED && self.completed > PROBE_ROUNDS * self.size {
+            (self.size, self.completed) = (min, 0);
+        } else if took <= LATENCY_TOLERATED.max(2 * self.base) {
             self.size = max.min(self.size + u64::from(is_full) * weight / 2);
         } else if self.size > min {
             self.size = min.max(self.size.saturating_sub(weight / 2));
@@ -55,17 +65,18 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// The size after many calls to a cluster with this round trip and this time for each call.
+    /// The mean size after many calls to a cluster with this round trip and this time for each call.
     fn settle(window: &mut Window, round_trip_millis: u64, call_micros: u64) -> u64 {
-        for _ in 0..50_000 {
+        let sizes = std::iter::repeat_with(|| {
             let backlog = Duration::from_micros(window.size() / 100 * call_micros);
             window.adapt(
                 100,
                 Duration::from_millis(round_trip_millis).max(backlog),
                 true,
             );
-        }
-        window.size() / 100
+            window.size() / 100
+        });
+        sizes.skip(200_000).take(100_000).sum::<u64>() / 100_000
     }
 
     #[test]

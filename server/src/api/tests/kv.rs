@@ -323,14 +323,14 @@ async fn metrics_count_kv_requests() {
 async fn a_put_that_fills_the_store_is_written_and_refused() {
     const PUTS: usize = 8;
     let config = Config {
-        quota_backend_bytes: 4 << 20,
+        quota_backend_bytes: 1 << 20,
         ..config()
     };
     let mut server = TestServer::with(config).await;
     // The puts are concurrent, so each passes the quota check before any of them is applied.
     let puts = (0..PUTS).map(|number| {
         let (mut kv, key) = (server.kv.clone(), format!("k{number}"));
-        let value = vec![b'v'; 1 << 20].into();
+        let value = vec![b'v'; 200 << 10].into();
         async move {
             let put = pb::PutRequest {
                 key: key.into(),

@@ -152,7 +152,8 @@ fn a_large_response_waits_until_another_one_has_been_sent() {
     assert_eq!(read(&mut world, small, 1), 1);
     assert!(world.receive(other).is_none() && world.delivery.has_blocked());
     drop(unsent);
-    assert_eq!(read(&mut world, other, 1), 1);
+    world.delivery.unblock();
+    assert_eq!(world.receive(other).unwrap().unwrap().events.len(), 1);
 }
 
 #[test]
