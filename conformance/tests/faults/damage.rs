@@ -305,6 +305,7 @@ fn names_file(verdict: &Verdict, file: &Path) -> bool {
     matches!(verdict, Verdict::Harmless)
         || line.contains(&name(file))
         || line.contains("or in one of the files that it lists")
+        || line.contains("in one of the .sst files that")
         || current
 }
 

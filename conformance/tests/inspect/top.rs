@@ -117,7 +117,7 @@ async fn a_rate_of_reads_delays_until_it_expires_and_a_warning_does_not() {
         assert_eq!(
             client
                 .kv
-                .range(range("/b", "/c"))
+                .range(range("/big/", "/big0"))
                 .await
                 .unwrap()
                 .into_inner()
