@@ -48,9 +48,11 @@ impl Window {
         let (min, max) = (*self.bounds.start(), *self.bounds.end());
         self.base = self.base.min(took);
         self.completed = self.completed.saturating_add(weight);
+        // Stricter for the smallest window, so that the base rises enough to leave room for growth.
+        let expected = self.base * if self.size > min { 4 } else { 3 } / 2;
         if 2 * self.base > LATENCY_TOLERATED && self.completed > PROBE_ROUNDS * self.size {
             (self.size, self.completed) = (min, 0);
-        } else if took <= LATENCY_TOLERATED.max(2 * self.base) {
+        } else if took <= LATENCY_TOLERATED.max(expected) {
             self.size = max.min(self.size + u64::from(is_full) * weight / 2);
         } else if self.size > min {
             self.size = min.max(self.size.saturating_sub(weight / 2));
