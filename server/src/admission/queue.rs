@@ -239,7 +239,10 @@ mod tests {
 
     fn join(queue: &Arc<FairQueue>, client: u64, lane: u64) -> (Flow, BoxFuture<'static, Slot>) {
         let (queue, flow) = (queue.clone(), Flow { client, lane });
-        (flow, async move { queue.enter(flow, 1, 1).await }.boxed())
+        (
+            flow,
+            async move { queue.enter(flow, 1, super::super::turns::QUANTUM).await }.boxed(),
+        )
     }
 
     /// Polls all futures, and takes those that have got their slot.

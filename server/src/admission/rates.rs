@@ -6,7 +6,7 @@
 //! Health checks get a single key, and must not wait for the debt of a list. So a rule on reads has two
 //! rates: one for single keys, and one for ranges.
 
-use super::{FairQueue, Flow, Window};
+use super::{FairQueue, Flow, Window, turns::QUANTUM};
 use crate::{actor::Actor, error::ApiError, member::Member};
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -198,7 +198,10 @@ impl Charge {
             return Err(ApiError::RequestTooManyRequests);
         }
         AdmissionEvent::RateDelayed.count();
-        let _turn = rate.line.enter(self.flow, 1, self.operations).await;
+        let _turn = rate
+            .line
+            .enter(self.flow, 1, self.operations * QUANTUM)
+            .await;
         while !rate.has_ended()
             && let Err(missing) = self.pay()
         {

@@ -2,9 +2,14 @@
 //!
 //! Time is virtual, and counts the work that a lane with a backlog has received. A lane that was idle
 //! starts at the present, so it can't save up, and it goes before the lanes that wait there.
+//!
+//! Time passes in rounds, in each of which a lane gets a [`QUANTUM`] of work at once. Single requests
+//! from many connections in turn would cost a system call for each response.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+/// The work of a lane in one round: about 30 small calls.
+pub(super) const QUANTUM: u64 = 512 << 10;
 /// How many idle lanes keep their debt, beyond one for each lane with a backlog.
 const IDLE_LANES_MAX: usize = 64;
 
@@ -32,13 +37,14 @@ pub(super) struct Turns<T> {
 struct Lane<T> {
     /// When its next item is due.
     start: u64,
-    was_served: bool,
+    /// Whether its backlog has outlasted a round. Other lanes go first in a round.
+    is_busy: bool,
     backlog: T,
 }
 
 impl<T> Lane<T> {
     fn place(&self, key: u64) -> (u64, bool, u64) {
-        (self.start, self.was_served, key)
+        (self.start / QUANTUM, self.is_busy, key)
     }
 }
 
@@ -49,10 +55,10 @@ impl<T: Backlog> Backlog for Turns<T> {
 }
 
 impl<T: Backlog> Turns<T> {
-    /// The lane whose turn it is. Time advances to its start.
+    /// The lane whose turn it is. Time advances to its round.
     pub(super) fn next_lane(&mut self) -> Option<u64> {
-        let (start, _, key) = *self.line.first()?;
-        self.now = self.now.max(start);
+        let (round, _, key) = *self.line.first()?;
+        self.now = self.now.max(round * QUANTUM);
         Some(key)
     }
 
@@ -65,14 +71,14 @@ impl<T: Backlog> Turns<T> {
     /// Changes the backlog of a lane. `change` returns the work to charge to it, which is passed on.
     pub(super) fn change(&mut self, key: u64, change: impl FnOnce(&mut T) -> u64) -> u64 {
         let lane = self.lanes.entry(key).or_default();
-        if !lane.backlog.is_empty() {
+        if lane.backlog.is_empty() {
+            (lane.start, lane.is_busy) = (lane.start.max(self.now), false);
+        } else {
             self.line.remove(&lane.place(key));
-        } else if lane.start <= self.now {
-            (lane.start, lane.was_served) = (self.now, false);
         }
-        let cost = change(&mut lane.backlog);
+        let (round, cost) = (lane.start / QUANTUM, change(&mut lane.backlog));
         lane.start = lane.start.saturating_add(cost);
-        lane.was_served |= cost > 0;
+        lane.is_busy |= lane.start / QUANTUM > round;
         if !lane.backlog.is_empty() {
             self.line.insert(lane.place(key));
         }
@@ -100,7 +106,7 @@ mod tests {
 
     fn push(lanes: &mut Lanes, key: u64, count: u64, cost: u64) {
         lanes.change(key, |items| {
-            items.extend((0..count).map(|id| (id, cost)));
+            items.extend((0..count).map(|id| (id, cost * QUANTUM / 10)));
             0
         });
     }
@@ -119,6 +125,18 @@ mod tests {
         assert_eq!((0..110).filter(|_| pop(&mut lanes) == 2).count(), 10);
         push(&mut lanes, 3, 1, 10);
         assert_eq!(pop(&mut lanes), 3);
+    }
+
+    #[test]
+    fn a_calm_lane_goes_first_each_time() {
+        let mut lanes = Lanes::default();
+        (0..8).for_each(|key| push(&mut lanes, key, 1000, 1));
+        let first_round = Vec::from_iter((0..100).map(|_| pop(&mut lanes)));
+        assert_eq!(first_round[..10], [0; 10]);
+        for _ in 0..5 {
+            push(&mut lanes, 9, 1, 1);
+            assert_eq!(pop(&mut lanes), 9);
+        }
     }
 
     #[test]
