@@ -84,7 +84,7 @@ impl Format for MemorySize {
     }
 }
 
-/// Parses a number of bytes as [`MemorySize`] does, without its minimum.
+/// Parses a number of bytes as the memory limit does, without its minimum.
 pub fn bytes(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
