@@ -59,7 +59,9 @@ async fn data_and_clients() {
     };
     provoke(&target, "failing-client", failing).await;
     let idle = async {
-        (0..730)
+        // The warning begins at 717 descriptors, and from 768 the doctor can't connect.
+        let open = fs::read_dir(format!("/proc/{}/fd", target.pid()));
+        (open.expect("the server runs").count()..735)
             .map(|_| TcpStream::connect(target.endpoint()))
             .collect::<Vec<_>>()
     };
