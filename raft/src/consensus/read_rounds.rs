@@ -7,10 +7,13 @@
 
 use crate::{
     apply::Raft,
-    peer::{PeerChannel, Peers, Purpose, read_position},
+    peer::{ConsensusPermit, PeerChannel, Peers, Purpose, current_vote, read_position},
     proposals::{CompletionBatch, CompletionChannels, ReadGroup},
     status::stopped,
-    types::{Leadership, LogId, ReadIndexError, codec::log_id_from_message},
+    types::{
+        Leadership, LogId, ReadIndexError,
+        codec::{log_id_from_message, vote_to_message},
+    },
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{sync::Arc, time::Duration};
@@ -47,6 +50,7 @@ pub(crate) struct ReadRounds {
     pub(crate) member: u64,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
+    pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The maximum time that a read waits.
     pub(crate) read_timeout: Duration,
@@ -189,7 +193,13 @@ impl ReadRounds {
         let Some(Link { channel, .. }) = link else {
             return Err(ReadIndexError::LeaderChanged);
         };
-        let answer = channel.read_index(ReadIndexRequest {}).await;
+        // Before the startup check, the vote may be that of a stale copy.
+        let vote = match self.permit.is_granted() {
+            true => current_vote(&self.raft).await,
+            false => None,
+        };
+        let vote = vote.as_ref().map(vote_to_message);
+        let answer = channel.read_index(ReadIndexRequest { vote }).await;
         let answer = answer.map_err(|_unreachable| ReadIndexError::LeaderChanged)?;
         match answer.refusal() {
             ReadIndexRefusal::None => Ok(answer.read.as_ref().map(log_id_from_message)),

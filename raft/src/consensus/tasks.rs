@@ -181,6 +181,7 @@ impl Tasks {
             raft: self.raft.clone(),
             peers: self.peers.clone(),
             leadership: self.leadership.clone(),
+            permit: self.context.permit.clone(),
             read_timeout: self.context.request_timeout(),
             completions: self.context.completions.clone(),
             groups,

@@ -5,6 +5,7 @@ use super::{
     dial::{Dial, PlainTcp, UrlChoice, WorkingUrls},
     errors::incoming,
     redial::MemberConnection,
+    repeated::{Repeated, repeats},
     transport::{Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Route, Transport},
 };
 use futures_util::{Stream, stream::BoxStream};
@@ -122,7 +123,12 @@ impl Transport for GrpcTransport {
         let client = PeerClient::new(self.member_connection(&route.urls))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Arc::new(GrpcChannel { client, route })
+        Arc::new(GrpcChannel {
+            client,
+            route,
+            heartbeats: Repeated::default(),
+            read_indexes: Repeated::default(),
+        })
     }
 }
 
@@ -130,6 +136,8 @@ impl Transport for GrpcTransport {
 struct GrpcChannel {
     client: PeerClient<MemberConnection>,
     route: Route,
+    heartbeats: Repeated<pb::AppendRequest, pb::AppendResponse>,
+    read_indexes: Repeated<pb::ReadIndexRequest, pb::ReadIndexResponse>,
 }
 
 impl GrpcChannel {
@@ -175,6 +183,15 @@ where
     })
 }
 
+/// The answers of a call, and whether it accepts further requests.
+fn repeatable<T: Send + 'static>(
+    response: Result<Response<Streaming<T>>, Status>,
+) -> Result<(Incoming<'static, T>, bool), PeerError> {
+    let response = response?;
+    let repeats = repeats(&response);
+    Ok((incoming(response.into_inner()), repeats))
+}
+
 impl PeerChannel for GrpcChannel {
     fn append(
         &self,
@@ -186,9 +203,10 @@ impl PeerChannel for GrpcChannel {
     }
 
     fn append_one(&self, request: pb::AppendRequest) -> Call<'_, pb::AppendResponse> {
-        let mut client = self.client.clone();
-        let request = self.request(request);
-        unary(async move { client.append_one(request).await })
+        Box::pin(self.heartbeats.call(request, move |requests| {
+            let (mut client, request) = (self.client.clone(), self.request(requests));
+            async move { repeatable(client.append_one(request).await) }
+        }))
     }
 
     fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse> {
@@ -231,9 +249,10 @@ impl PeerChannel for GrpcChannel {
     }
 
     fn read_index(&self, request: pb::ReadIndexRequest) -> Call<'_, pb::ReadIndexResponse> {
-        let mut client = self.client.clone();
-        let request = self.request(request);
-        unary(async move { client.read_index(request).await })
+        Box::pin(self.read_indexes.call(request, move |requests| {
+            let (mut client, request) = (self.client.clone(), self.request(requests));
+            async move { repeatable(client.read_index(request).await) }
+        }))
     }
 
     fn members(&self, request: pb::MembersRequest) -> Call<'_, pb::MembersResponse> {

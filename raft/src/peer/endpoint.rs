@@ -11,7 +11,7 @@ use super::{
     permit::ConsensusPermit,
     propose::{ProposalContext, Proposals},
     reach::reachable,
-    read_index::read_position,
+    read_index::{position_confirmed_by, read_position},
     takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError, Transport},
 };
@@ -22,8 +22,8 @@ use crate::{
     status::{FaultReporter, NodeCounters},
     transfer::Receiver,
     types::{
-        Acknowledged, Identity, Leadership, ReadIndexError, TypeConfig, Vote,
-        codec::{log_id_from_message, log_id_to_message, vote_to_message},
+        Acknowledged, Identity, Leadership, LogId, ReadIndexError, TypeConfig, Vote,
+        codec::{log_id_from_message, log_id_to_message, vote_from_message, vote_to_message},
         membership::is_removed,
     },
     wal::{AppendWindow, LogStore},
@@ -92,6 +92,22 @@ impl EndpointParts {
         let own = own.map_err(fatal)?;
         let precedes = own.leader_id.term.checked_add(1) == Some(term);
         Ok((own.committed && precedes).then_some(own))
+    }
+
+    /// Asks no other member if the caller's vote confirms this member's leadership. etcd members
+    /// change their membership by other rules, so a mixed cluster always asks.
+    async fn read_position(
+        &self,
+        caller: &Caller,
+        request: pb::ReadIndexRequest,
+    ) -> Result<Option<LogId>, ReadIndexError> {
+        if let Some(vote) = request.vote.as_ref().map(vote_from_message)
+            && !self.transport.is_mixed()
+            && let Some(read) = position_confirmed_by(&self.raft, caller.from, vote).await
+        {
+            return Ok(Some(read));
+        }
+        read_position(&self.raft).await
     }
 
     /// The newest term and entry that this member could have acknowledged.
@@ -441,10 +457,10 @@ impl Endpoint {
     pub async fn read_index(
         &self,
         caller: &Caller,
-        _request: pb::ReadIndexRequest,
+        request: pb::ReadIndexRequest,
     ) -> Result<pb::ReadIndexResponse, PeerError> {
         self.admit(caller)?;
-        let (read, refusal) = match read_position(&self.parts.raft).await {
+        let (read, refusal) = match self.parts.read_position(caller, request).await {
             Ok(read) => (
                 read.as_ref().map(log_id_to_message),
                 pb::ReadIndexRefusal::None,

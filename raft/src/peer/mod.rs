@@ -5,7 +5,8 @@
 //! a simulated network. The real one is [`GrpcTransport`], served by [`PeerService`].
 //!
 //! - Client side: `network` implements openraft's network, and `unanswered` matches responses to
-//!   requests; `client`, `dial` and `redial` make the connections.
+//!   requests; `client`, `dial` and `redial` make the connections. `repeated` keeps a stream for
+//!   frequent calls.
 //! - Server side: `service` and `endpoint`. `deferred_acks` defers some acknowledgements. `propose`
 //!   and `read_index` answer requests from followers.
 //! - Encoding: `codec`, `caller`, `errors`.
@@ -37,6 +38,7 @@ mod reach;
 mod read_index;
 mod recording;
 mod redial;
+mod repeated;
 mod reports;
 mod service;
 mod takeover;
@@ -45,9 +47,17 @@ mod unanswered;
 mod virtual_voter;
 
 pub(crate) use self::{
-    acknowledged::Acknowledgements, candidacy::Candidacy, endpoint::EndpointParts, lag::LagRule,
-    leader_contact::LeaderContact, network::Peers, permit::ConsensusPermit, reach::routes,
-    read_index::read_position, recording::RecordingTransport, reports::Reports,
+    acknowledged::Acknowledgements,
+    candidacy::Candidacy,
+    endpoint::EndpointParts,
+    lag::LagRule,
+    leader_contact::LeaderContact,
+    network::Peers,
+    permit::ConsensusPermit,
+    reach::routes,
+    read_index::{current_vote, read_position},
+    recording::RecordingTransport,
+    reports::Reports,
     takeover::TakeoverCheck,
 };
 pub use self::{

@@ -70,7 +70,7 @@ impl ConsensusPermit {
         });
     }
 
-    pub(super) fn is_granted(&self) -> bool {
+    pub(crate) fn is_granted(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Cleared | Phase::Settled)
     }
 

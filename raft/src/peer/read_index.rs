@@ -3,12 +3,13 @@
 
 use crate::{
     apply::Raft,
-    types::{LogId, ReadIndexError, TypeConfig},
+    types::{LogId, ReadIndexError, TypeConfig, Vote},
 };
 use openraft::{
-    ReadPolicy,
+    ReadPolicy, ServerState,
     errors::{LinearizableReadError, RaftError},
 };
+use std::collections::BTreeSet;
 
 /// Returns the read index after a quorum has confirmed that this member leads. The result is never
 /// `None`. It is an `Option` only because the field in the peer message is optional.
@@ -18,6 +19,33 @@ pub(crate) async fn read_position(raft: &Raft) -> Result<Option<LogId>, ReadInde
         .await
         .map_err(|error| refusal(&error))?;
     Ok(Some(*linearizer.read_log_id().log_id()))
+}
+
+/// This member's vote, with every change before this call. openraft's metrics may lag behind.
+pub(crate) async fn current_vote(raft: &Raft) -> Option<Vote> {
+    raft.with_raft_state(|state| *state.vote_ref()).await.ok()
+}
+
+/// Returns the read index if this member leads, and is a quorum together with `follower`, which had
+/// `vote` after its reads began.
+///
+/// A later leader needs the vote of one of the two. Neither had given it when the reads began, so
+/// no later leader had acknowledged a write by then. A round of heartbeats proves no more.
+pub(super) async fn position_confirmed_by(raft: &Raft, follower: u64, vote: Vote) -> Option<LogId> {
+    let confirmed = raft.with_raft_state(move |state| {
+        let (committed, members) = (*state.local_committed()?, &state.membership_state);
+        let leads = state.server_state == ServerState::Leader && *state.vote_ref() == vote;
+        // Until an entry of its term is committed, a leader may not know all earlier commits.
+        let is_settled = committed.leader_id.term == vote.leader_id.term
+            && members.effective().log_id() == members.committed().log_id();
+        let pair = [vote.leader_id.voted_for, follower];
+        let is_majority = |voters: &BTreeSet<u64>| {
+            2 * voters.iter().filter(|it| pair.contains(it)).count() > voters.len()
+        };
+        let voters = members.effective().membership().get_joint_config();
+        (leads && is_settled && voters.iter().all(is_majority)).then_some(committed)
+    });
+    confirmed.await.ok()?
 }
 
 fn refusal(error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> ReadIndexError {

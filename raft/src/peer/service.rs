@@ -5,6 +5,7 @@ use super::{
     caller::Caller,
     endpoint::Endpoint,
     errors::incoming,
+    repeated,
     transport::{Incoming, MESSAGE_BYTES_MAX, PeerError},
 };
 use futures_util::StreamExt as _;
@@ -47,6 +48,8 @@ fn open<T>(request: Request<T>) -> Result<(Caller, T), Status> {
 #[tonic::async_trait]
 impl Peer for PeerService {
     type AppendStream = Outgoing<pb::AppendResponse>;
+    type AppendOneStream = Outgoing<pb::AppendResponse>;
+    type ReadIndexStream = Outgoing<pb::ReadIndexResponse>;
     type SnapshotStream = Outgoing<pb::SnapshotProgress>;
     type ProposeStream = Outgoing<pb::ForwardedRefusals>;
 
@@ -60,11 +63,14 @@ impl Peer for PeerService {
 
     async fn append_one(
         &self,
-        request: Request<pb::AppendRequest>,
-    ) -> Result<Response<pb::AppendResponse>, Status> {
-        let (caller, request) = open(request)?;
-        let answer = self.endpoint.append_one(&caller, request).await?;
-        Ok(Response::new(answer))
+        request: Request<Streaming<pb::AppendRequest>>,
+    ) -> Result<Response<Self::AppendOneStream>, Status> {
+        let endpoint = self.endpoint.clone();
+        let answer = move |caller, request| {
+            let endpoint = endpoint.clone();
+            async move { endpoint.append_one(&caller, request).await }
+        };
+        repeated::serve(request, answer).await
     }
 
     async fn vote(
@@ -112,11 +118,14 @@ impl Peer for PeerService {
 
     async fn read_index(
         &self,
-        request: Request<pb::ReadIndexRequest>,
-    ) -> Result<Response<pb::ReadIndexResponse>, Status> {
-        let (caller, request) = open(request)?;
-        let answer = self.endpoint.read_index(&caller, request).await?;
-        Ok(Response::new(answer))
+        request: Request<Streaming<pb::ReadIndexRequest>>,
+    ) -> Result<Response<Self::ReadIndexStream>, Status> {
+        let endpoint = self.endpoint.clone();
+        let answer = move |caller, request| {
+            let endpoint = endpoint.clone();
+            async move { endpoint.read_index(&caller, request).await }
+        };
+        repeated::serve(request, answer).await
     }
 
     async fn members(

@@ -1,9 +1,10 @@
 //! Tests how long a leader's decisions (such as lease expiries) and promises (such as lease
 //! renewals) stay valid.
 
-use crate::harness::{Cluster, ELECTION, grant, put, value_of};
+use crate::harness::{CLUSTER, Cluster, ELECTION, grant, put, value_of};
 use std::time::Duration;
-use sternpost_raft::{MembershipChange, ProposeError};
+use sternpost_proto::internal as pb;
+use sternpost_raft::{MembershipChange, ProposeError, peer::Caller};
 use sternpost_storage::Rejection;
 use tokio::time::{sleep, timeout};
 
@@ -135,5 +136,39 @@ async fn a_leader_is_elected_although_connecting_takes_longer_than_a_vote() {
         }
     })
     .await;
+    cluster.stop_all().await;
+}
+
+/// Cuts the leader off, and returns whether it gives a follower a read index. The follower's term is
+/// `ahead` of the leader's.
+async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64) -> bool {
+    let leader = with_timeout(cluster.leader()).await;
+    let node = cluster.node(leader);
+    let _ = with_timeout(node.propose(put(leader, "key", "v"))).await;
+    let vote = Some(pb::Vote {
+        term: node.term() + ahead,
+        node_id: leader,
+        committed: true,
+    });
+    cluster.links.isolate(leader);
+    let caller = Caller::new(CLUSTER, cluster.follower(leader), leader);
+    let answer = node
+        .endpoint()
+        .read_index(&caller, pb::ReadIndexRequest { vote });
+    let answer = with_timeout(answer).await.unwrap();
+    cluster.links.heal();
+    answer.read.is_some()
+}
+
+#[tokio::test]
+async fn a_follower_confirms_the_leader_only_in_its_term_and_as_part_of_a_quorum() {
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    // On a busy machine, the leader may change during an attempt.
+    with_timeout(async { while !answers_without_heartbeats(&cluster, 0).await {} }).await;
+    assert!(!answers_without_heartbeats(&cluster, 1000).await);
+    cluster.stop_all().await;
+
+    let mut cluster = with_timeout(Cluster::start(4)).await;
+    assert!(!answers_without_heartbeats(&cluster, 0).await);
     cluster.stop_all().await;
 }

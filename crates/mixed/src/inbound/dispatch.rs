@@ -157,7 +157,9 @@ impl Inbox {
 
     async fn read_index(self, message: Message) -> Option<()> {
         let (node, caller) = (&self.local.node, self.link.remote());
-        let answer = node.endpoint().read_index(&caller, pb::ReadIndexRequest {});
+        let answer = node
+            .endpoint()
+            .read_index(&caller, pb::ReadIndexRequest::default());
         let read = answer.await.ok()?.read?;
         let response = Message {
             r#type: MessageType::MsgReadIndexResp.into(),
