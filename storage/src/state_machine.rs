@@ -411,6 +411,11 @@ impl Flusher {
         self.shared.backend().unflushed_bytes()
     }
 
+    /// Roughly how many dead rows reads have passed that a flush would drop.
+    pub fn skipped_rows(&self) -> u64 {
+        self.shared.backend().skipped_rows()
+    }
+
     /// Whether the engine delays or blocks writes.
     pub fn write_stalled(&self) -> bool {
         self.shared.backend().write_stalled()

@@ -27,8 +27,6 @@ pub(crate) struct HousekeeperSignal {
 struct SignalState {
     stop: AtomicBool,
     compaction_wanted: AtomicBool,
-    /// A read had to skip a long run of tombstones.
-    tombstones_hit: AtomicBool,
     entries: AtomicU64,
     bytes: AtomicU64,
     /// Entries and bytes applied since the last wake-up.
@@ -55,13 +53,6 @@ impl HousekeeperSignal {
     pub(crate) fn compacted(&self) {
         self.shared.compaction_wanted.store(true, Ordering::Release);
         self.wake();
-    }
-
-    /// A read had to skip a long run of tombstones. A flush, followed by the storage engine's
-    /// compaction, removes those tombstones.
-    pub(crate) fn hit_tombstones(&self) {
-        // The housekeeper is not woken: its next regular check is soon enough.
-        self.shared.tombstones_hit.store(true, Ordering::Release);
     }
 
     /// Stops the housekeeper thread.
@@ -99,11 +90,6 @@ impl HousekeeperWakeups {
         self.shared.compaction_wanted.swap(false, Ordering::AcqRel)
     }
 
-    /// Whether reads have skipped long runs of tombstones since the last flush.
-    pub(crate) fn tombstones_were_hit(&self) -> bool {
-        self.shared.tombstones_hit.load(Ordering::Acquire)
-    }
-
     /// The number of entries that were applied since the last flush, and their bytes in the log.
     pub(crate) fn unflushed(&self) -> (u64, u64) {
         let shared = &self.shared;
@@ -118,7 +104,6 @@ impl HousekeeperWakeups {
     pub(crate) fn begin_flush(&self) {
         self.shared.entries.store(0, Ordering::Release);
         self.shared.bytes.store(0, Ordering::Release);
-        self.shared.tombstones_hit.store(false, Ordering::Release);
     }
 }
 

@@ -35,9 +35,12 @@ const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
 /// large transactions would make the replay after a restart many times longer.
 const FLUSH_LOG_BYTES: u64 = 32 << 20;
 
-/// Reads that skip many tombstones trigger a flush only if this much time has passed since the last
-/// flush.
-const TOMBSTONE_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
+/// A flush is due once reads have passed this many dead rows in memtables. That takes about as long
+/// as the flush and its share of the later merges.
+const FLUSH_SKIPPED_ROWS: u64 = 250_000;
+
+/// The minimum time between the last flush and one for skipped rows.
+const SKIPPED_ROWS_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often an idle housekeeper checks whether the storage engine is stalling writes. While
 /// entries are being applied, it checks on every wake-up.
@@ -247,29 +250,30 @@ impl HousekeeperLoop {
             || entries >= flush_entries(self.housekeeper.rules.snapshot_entries)
             || bytes >= FLUSH_LOG_BYTES
             || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
-            || self.tombstones_slow_down_reads()
+            || self.dead_rows_slow_down_reads()
             || entries > 0 && self.log_needs_space(bytes)
     }
 
     /// Whether the log can't grow, and a flush would allow a purge.
     fn log_needs_space(&self, unflushed_bytes: u64) -> bool {
         let purger = &self.housekeeper.purger;
-        let has_passed = |time| {
-            self.flushed_at
-                .is_none_or(|flushed| flushed.elapsed() >= time)
-        };
-        purger.log.is_low_on_space() && has_passed(FULL_DISK_RETRY)
-            || purger.needs_flush(unflushed_bytes) && has_passed(LOG_LIMIT_FLUSH_INTERVAL)
+        purger.log.is_low_on_space() && self.last_flush_is_older(FULL_DISK_RETRY)
+            || purger.needs_flush(unflushed_bytes)
+                && self.last_flush_is_older(LOG_LIMIT_FLUSH_INTERVAL)
     }
 
-    /// Whether a flush is due because reads have to skip tombstones. A flush is the first step in
-    /// removing the tombstones.
-    fn tombstones_slow_down_reads(&self) -> bool {
-        self.housekeeper.wakes.tombstones_were_hit()
-            && self.housekeeper.flusher.unflushed_bytes() > 0
-            && self
-                .flushed_at
-                .is_none_or(|flushed| flushed.elapsed() >= TOMBSTONE_FLUSH_INTERVAL)
+    /// A large compaction flushes anyway, and more files would end the deferral of its rewrites.
+    fn dead_rows_slow_down_reads(&self) -> bool {
+        let flusher = &self.housekeeper.flusher;
+        flusher.skipped_rows() >= FLUSH_SKIPPED_ROWS
+            && flusher.unflushed_bytes() > 0
+            && !self.is_compaction_large
+            && self.last_flush_is_older(SKIPPED_ROWS_FLUSH_INTERVAL)
+    }
+
+    fn last_flush_is_older(&self, age: Duration) -> bool {
+        self.flushed_at
+            .is_none_or(|flushed| flushed.elapsed() >= age)
     }
 
     /// Flushes the store, so that the log can be purged up to that point. If the disk is full, the

@@ -308,12 +308,6 @@ impl RaftNode {
         )
     }
 
-    /// Reports that a read had to skip a long run of tombstones. A background thread then flushes
-    /// the store soon, which is the first step in removing the tombstones. This call is cheap.
-    pub fn hit_tombstones(&self) {
-        self.inner.context.housekeeper_signal.hit_tombstones();
-    }
-
     /// The feed of applied changes.
     pub fn feed(&self) -> &Feed {
         &self.inner.context.feed

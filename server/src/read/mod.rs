@@ -33,9 +33,10 @@ use sternpost_telemetry::traces;
 use task::{Observe, Read, Reserved, Task};
 use tokio::time::{Instant, timeout_at};
 
-/// How many rows a range may read on the RPC thread. Reading them takes about as long as encoding
-/// and sending the response.
-const INLINE_KEYS_MAX: u64 = 64;
+/// How many rows a range may read on the RPC thread. A key with a large value has two.
+const INLINE_ROWS_MAX: u64 = 256;
+/// A page with a higher limit goes directly to the pool if it may be full.
+const INLINE_PAGE_KEYS_MAX: u64 = INLINE_ROWS_MAX / 2;
 /// How many additional rows the RPC thread may read to count the keys beyond a request's limit. The
 /// store keeps a table with the number of keys in each block of consecutive keys, so counting reads
 /// individual keys only in the blocks at both ends of the range.
@@ -45,7 +46,7 @@ const INLINE_COUNT_ROWS: u64 = 1024;
 const INLINE_BYTES_MAX: u64 = 512 << 10;
 /// Ranges that may have more keys than this go directly to the pool. Smaller ranges are first tried
 /// on the RPC thread, where most of them finish.
-const TRY_INLINE_KEYS_MAX: u64 = 4096;
+const TRY_INLINE_KEYS_MAX: u64 = INLINE_ROWS_MAX + INLINE_COUNT_ROWS;
 /// The pause before a read index is requested again.
 const READ_INDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -241,14 +242,16 @@ fn range_weight(view: &ReadView, request: &pb::RangeRequest) -> Weight {
         && request.sort_order() != pb::range_request::SortOrder::Descend
         && !has_revision_filter(request);
     let mut keys = view.count_at_most(&request.key, &request.range_end);
-    let mut rows = INLINE_KEYS_MAX;
+    let mut rows = INLINE_ROWS_MAX;
     match u64::try_from(request.limit) {
         _ if request.count_only => rows = INLINE_COUNT_ROWS,
         Ok(limit) if limit_applies && limit > 0 => {
-            keys = keys.min(limit);
-            if limit <= INLINE_KEYS_MAX {
+            if limit <= INLINE_PAGE_KEYS_MAX {
                 rows += INLINE_COUNT_ROWS;
+            } else if keys > limit {
+                return Weight::Long(limit);
             }
+            keys = keys.min(limit);
         }
         _ => {}
     }
@@ -264,7 +267,7 @@ fn range_weight(view: &ReadView, request: &pb::RangeRequest) -> Weight {
 fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
     let (mut all, mut is_long) = (0, false);
     let mut budget = ReadBudget {
-        rows: INLINE_KEYS_MAX + INLINE_COUNT_ROWS,
+        rows: INLINE_ROWS_MAX + INLINE_COUNT_ROWS,
         bytes: INLINE_BYTES_MAX,
     };
     for range in ranges(request) {

@@ -138,9 +138,6 @@ where
         let started = Instant::now();
         let bounded = view.with_budget(budget);
         let read = (self.read)(&bounded, &mut |_| Growth::Keep);
-        if bounded.hit_tombstones() {
-            self.reader.member.node.hit_tombstones();
-        }
         if bounded.budget_exceeded() {
             return Attempt::TooLong;
         }

@@ -312,6 +312,9 @@ impl Hub {
             return Ok(());
         };
         let _permit = (view.revision() - from < LAST_TURN_REVISIONS).then_some(permit);
+        if self.skip_quiet(reader, &view, from).await? {
+            return Ok(());
+        }
         let read = move || Turn::read(view, from, TURN_LIMITS);
         let mut turn = reader.run(read).await?;
         let wanted = self.with(|delivery| delivery.previous_wanted(&turn));
@@ -330,6 +333,37 @@ impl Hub {
             delivery.catch_up(&turn);
         });
         Ok(())
+    }
+
+    /// Moves a watcher that is far behind to the next change of its keys. Returns false if that
+    /// saves less than a turn.
+    async fn skip_quiet(
+        &self,
+        reader: &mut ReadThread,
+        view: &Arc<ReadView>,
+        from: i64,
+    ) -> Result<bool, ReadError> {
+        let is_far = |revision| revision - from > TURN_LIMITS.revisions as i64;
+        if !is_far(view.revision()) {
+            return Ok(false);
+        }
+        let Some(selector) = self.with(|delivery| delivery.may_skip(from)) else {
+            return Ok(false);
+        };
+        let (view, keys) = (view.clone(), selector.clone());
+        let read = move || {
+            let (key, range_end) = keys.span();
+            view.quiet_until(key, range_end, from)
+        };
+        let until = reader.run(read).await?;
+        if is_far(until) {
+            let compacted = self.node.reads().view().compact_revision();
+            self.with(|delivery| {
+                delivery.cancel_compacted(compacted);
+                delivery.skip(&selector, from..until);
+            });
+        }
+        Ok(is_far(until))
     }
 
     /// Ends the streams that require a leader whenever there is none for too long. Never returns.

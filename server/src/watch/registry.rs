@@ -291,6 +291,11 @@ impl Registry {
         self.is_furthest_next = !self.is_furthest_next;
     }
 
+    /// The number of watchers that are catching up.
+    pub fn catching_up_len(&self) -> usize {
+        self.by_ticket.len()
+    }
+
     /// Whether any watcher is catching up.
     pub fn has_turns(&self) -> bool {
         !self.by_ticket.is_empty()

@@ -201,6 +201,12 @@ pub(crate) trait Backend: Read {
     /// Bytes written since the last explicit flush. May be slightly too high.
     fn unflushed_bytes(&self) -> u64;
 
+    /// Roughly how many replaced and deleted rows scans have passed in memory since the last flush.
+    /// A flush would spare later scans that work.
+    fn skipped_rows(&self) -> u64 {
+        0
+    }
+
     /// Whether the engine delays or blocks writes.
     fn write_stalled(&self) -> bool;
 

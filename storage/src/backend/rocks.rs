@@ -11,6 +11,7 @@ mod files;
 mod incomplete_blobs;
 mod reclaim;
 mod recovery;
+mod scan;
 mod value_cache;
 
 use super::{
@@ -29,9 +30,9 @@ use crate::{
 use incomplete_blobs::EarlierBlobs;
 use librocksdb_sys as ffi;
 use rocksdb::{
-    AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
-    ErrorKind, FlushOptions, Options, Range, ReadOptions, Snapshot, WriteOptions,
-    checkpoint::Checkpoint, properties,
+    AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, ErrorKind,
+    FlushOptions, Options, Range, ReadOptions, Snapshot, WriteOptions, checkpoint::Checkpoint,
+    properties,
 };
 use std::{
     ffi::CStr,
@@ -60,6 +61,8 @@ struct Database {
     /// Bytes written since the last explicit flush. RocksDB's automatic flushes
     /// aren't subtracted, so the number may be too high.
     unflushed_bytes: AtomicU64,
+    /// See [`Backend::skipped_rows`].
+    skipped_rows: AtomicU64,
     /// The size of the leases, users and roles in the files, as of the last flush or rewrite.
     record_bytes: AtomicU64,
     /// Likewise, the size of the rows that attach keys to leases.
@@ -135,6 +138,7 @@ impl Rocks {
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
+            skipped_rows: AtomicU64::new(0),
             record_bytes: AtomicU64::new(0),
             attachment_bytes: AtomicU64::new(0),
             table_bytes_max: AtomicU64::new(0),
@@ -217,15 +221,8 @@ impl Database {
         if let Some(until) = until {
             options.set_iterate_upper_bound(until);
         }
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
-        iterator.seek(from);
-        let mut scan = RocksScan {
-            iterator,
-            database: self,
-            hit_limit: false,
-        };
-        scan.check()?;
-        Ok(Box::new(scan))
+        let iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
+        Ok(Box::new(scan::RocksScan::new(self, iterator, from)?))
     }
 
     /// Changes options of a family. RocksDB writes and syncs a file on every call.
@@ -314,6 +311,9 @@ impl Read for Rocks {
 /// The approximate memory that a row takes in a memtable in addition to its key and value.
 const MEMTABLE_ROW_BYTES: usize = 32;
 
+/// A pass over all data reads this much at once, instead of making a system call for each block.
+const PASS_READ_BYTES: usize = 64 << 10;
+
 /// Properties that the `rocksdb` crate has no constants for.
 const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
 const LIVE_BLOB_FILE_GARBAGE_SIZE: &CStr = c"rocksdb.live-blob-file-garbage-size";
@@ -366,6 +366,7 @@ impl Backend for Rocks {
         let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        self.database.skipped_rows.store(0, Ordering::Relaxed);
         self.database.measure_files();
         Ok(())
     }
@@ -416,6 +417,10 @@ impl Backend for Rocks {
 
     fn unflushed_bytes(&self) -> u64 {
         self.database.unflushed_bytes.load(Ordering::Relaxed)
+    }
+
+    fn skipped_rows(&self) -> u64 {
+        self.database.skipped_rows.load(Ordering::Relaxed)
     }
 
     fn write_stalled(&self) -> bool {
@@ -525,54 +530,8 @@ impl Read for RocksSnapshot {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
         options.fill_cache(false);
+        options.set_readahead_size(PASS_READ_BYTES);
         self.database.scan(options, family, from, until)
-    }
-}
-
-struct RocksScan<'a> {
-    iterator: DBRawIterator<'a>,
-    database: &'a Database,
-    /// The scan has reached the limit of consecutive deleted rows.
-    hit_limit: bool,
-}
-
-impl RocksScan<'_> {
-    /// Checks the iterator's status. An iterator becomes invalid both at the end and after an
-    /// error, and only the status distinguishes the two.
-    fn check(&mut self) -> Result<(), Fault> {
-        if self.iterator.valid() {
-            return Ok(());
-        }
-        match self.iterator.status() {
-            Err(error) if error.kind() == ErrorKind::Incomplete => {
-                self.hit_limit = true;
-                Ok(())
-            }
-            status => status.map_err(|error| self.database.fault(error)),
-        }
-    }
-}
-
-impl Scan for RocksScan<'_> {
-    fn item(&self) -> Option<(&[u8], &[u8])> {
-        self.iterator.item()
-    }
-
-    fn advance(&mut self) -> Result<(), Fault> {
-        if self.iterator.valid() {
-            self.iterator.next();
-            self.check()?;
-        }
-        Ok(())
-    }
-
-    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        self.iterator.seek(key);
-        self.check()
-    }
-
-    fn hit_limit(&self) -> bool {
-        self.hit_limit
     }
 }
 

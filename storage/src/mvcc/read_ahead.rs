@@ -16,7 +16,7 @@ use crate::{
 };
 use std::ops::ControlFlow;
 
-/// Fewer keys aren't worth the threads. No read on an RPC thread has this many.
+/// Fewer keys aren't worth the threads.
 const KEYS_MIN: usize = 128;
 const KEYS_MAX: usize = 512;
 

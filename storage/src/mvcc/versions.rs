@@ -19,7 +19,7 @@ use crate::{
     },
     span::KeySpan,
 };
-use std::{cmp::Ordering, ops::ControlFlow};
+use std::{borrow::Cow, cmp::Ordering, ops::ControlFlow};
 
 /// The scan steps over at most this many versions of a key. If there are more, it seeks.
 const STEPS_MAX: usize = 8;
@@ -34,15 +34,10 @@ pub(crate) fn walk(
     values: Values,
     visit: &mut Visit<'_>,
 ) -> Result<(), Fault> {
-    let end;
-    let (from, until) = match span {
-        _ if span.is_empty() => return Ok(()),
-        KeySpan::One(key) => {
-            end = [key, &[0]].concat();
-            (key, Some(end.as_slice()))
-        }
-        KeySpan::Range { from, until } => (from, until),
+    let Some((from, until)) = bounds(span) else {
+        return Ok(());
     };
+    let until = until.as_deref();
     let mut currents = CurrentScan::new(read, counts, from, until)?;
     let mut versions = VersionScan::new(read, from, until)?;
     loop {
@@ -119,6 +114,44 @@ fn visit_old(
     }
 }
 
+/// Returns the first revision from `revision` on that has changed a key of the span, if any. Reads all
+/// versions of these keys.
+pub(crate) fn first_change(
+    read: &dyn Read,
+    counts: Option<&CountTable>,
+    span: KeySpan<'_>,
+    revision: i64,
+) -> Result<Option<i64>, Fault> {
+    let Some((from, until)) = bounds(span) else {
+        return Ok(None);
+    };
+    let mut first = None;
+    let mut note = |changed: i64| {
+        if changed >= revision && first.is_none_or(|first| changed < first) {
+            first = Some(changed);
+        }
+    };
+    current::walk(read, counts, span, Values::Skip, &mut |version| {
+        note(version.header.modified.main);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    let mut scan = VersionScan::new(read, from, until.as_deref())?.scan;
+    while let Some((key, _)) = scan.item() {
+        note(rows::split_ver_key(key)?.1.main);
+        scan.advance()?;
+    }
+    Ok(first)
+}
+
+/// The first key of a span, and the key after its last. `None` if the span is empty.
+fn bounds(span: KeySpan<'_>) -> Option<(&[u8], Option<Cow<'_, [u8]>>)> {
+    match span {
+        _ if span.is_empty() => None,
+        KeySpan::One(key) => Some((key, Some([key, &[0]].concat().into()))),
+        KeySpan::Range { from, until } => Some((from, until.map(Cow::Borrowed))),
+    }
+}
+
 /// Iterates over `ver`, key by key.
 struct VersionScan<'a> {
     scan: Box<dyn Scan + 'a>,
@@ -127,6 +160,9 @@ struct VersionScan<'a> {
     /// The current key in escaped form.
     prefix: Vec<u8>,
     at_end: bool,
+    /// Whether the last search for a version, and for the next key, needed a seek. Neighbouring keys
+    /// have similar histories, so the next search of that kind seeks after one step.
+    was_far: [bool; 2],
     seek: Vec<u8>,
 }
 
@@ -145,6 +181,7 @@ impl<'a> VersionScan<'a> {
             user_key: Vec::new(),
             prefix: Vec::new(),
             at_end: false,
+            was_far: [false; 2],
             seek: Vec::new(),
         };
         versions.load()?;
@@ -188,31 +225,34 @@ impl<'a> VersionScan<'a> {
 
     /// Returns the newest version of the current key that was written at or before `revision`.
     fn find(&mut self, revision: i64) -> Result<Option<(Revision, VerRow)>, Fault> {
-        for _ in 0..STEPS_MAX {
-            match self.row()? {
-                Some((modified, _)) if modified.main > revision => self.scan.advance()?,
-                found => return Ok(found),
-            }
-        }
-        self.seek.clear();
-        rows::put_ver_seek(&mut self.seek, &self.user_key, revision);
-        self.scan.seek(&self.seek)?;
+        self.pass_newer(revision)?;
         self.row()
     }
 
     /// Moves to the first version of the next key.
     fn next_key(&mut self) -> Result<(), Fault> {
-        for _ in 0..STEPS_MAX {
-            if self.row()?.is_none() {
-                return self.load();
+        // No version has revision 0.
+        self.pass_newer(0)?;
+        self.load()
+    }
+
+    /// Moves past the current key's versions after `revision`. The newest comes first.
+    fn pass_newer(&mut self, revision: i64) -> Result<(), Fault> {
+        let kind = usize::from(revision == 0);
+        let mut steps_left = match std::mem::take(&mut self.was_far[kind]) {
+            true => 1,
+            false => STEPS_MAX,
+        };
+        while self.row()?.is_some_and(|(it, _)| it.main > revision) {
+            if steps_left == 0 {
+                self.was_far[kind] = true;
+                self.seek.clear();
+                rows::put_ver_seek(&mut self.seek, &self.user_key, revision);
+                return self.scan.seek(&self.seek);
             }
+            steps_left -= 1;
             self.scan.advance()?;
         }
-        // A key's versions are sorted from newest to oldest, and none has revision 0. So a seek to
-        // revision 0 moves past all versions of this key.
-        self.seek.clear();
-        rows::put_ver_key(&mut self.seek, &self.user_key, Revision::new(0, 0));
-        self.scan.seek(&self.seek)?;
-        self.load()
+        Ok(())
     }
 }

@@ -19,6 +19,9 @@ use std::{
 /// tenth of a millisecond.
 const DELETED_ROWS_MAX: u64 = 512;
 
+/// A read with a smaller budget doesn't wait for other threads to read ahead.
+const PREFETCH_ROWS_MIN: u64 = 2048;
+
 /// The budget of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadBudget {
@@ -53,12 +56,6 @@ impl BoundedView {
     pub fn budget_exceeded(&self) -> bool {
         self.remaining.is_exceeded()
     }
-
-    /// Whether a scan stopped because it had to skip too many tombstones.
-    /// RocksDB keeps tombstones until it has flushed and compacted them.
-    pub fn hit_tombstones(&self) -> bool {
-        self.remaining.hit_tombstones.load(Ordering::Relaxed)
-    }
 }
 
 impl Deref for BoundedView {
@@ -74,7 +71,6 @@ struct RemainingBudget {
     rows: AtomicU64,
     bytes: AtomicU64,
     is_exceeded: AtomicBool,
-    hit_tombstones: AtomicBool,
 }
 
 impl RemainingBudget {
@@ -83,7 +79,6 @@ impl RemainingBudget {
             rows: AtomicU64::new(budget.rows),
             bytes: AtomicU64::new(budget.bytes),
             is_exceeded: AtomicBool::new(false),
-            hit_tombstones: AtomicBool::new(false),
         }
     }
 
@@ -146,7 +141,8 @@ impl Read for BoundedRead {
     }
 
     fn prefetcher(&self) -> Option<&dyn Prefetch> {
-        self.read.prefetcher()
+        let is_long = self.remaining.rows.load(Ordering::Relaxed) >= PREFETCH_ROWS_MIN;
+        self.read.prefetcher().filter(|_| is_long)
     }
 
     fn scan<'a>(
@@ -175,10 +171,7 @@ impl BoundedScan<'_> {
     fn charge_row(&self) {
         match self.scan.item() {
             Some((key, row)) => self.remaining.take_row(key.len() + row.len()),
-            None if self.scan.hit_limit() => {
-                self.remaining.hit_tombstones.store(true, Ordering::Relaxed);
-                self.remaining.set_exceeded();
-            }
+            None if self.scan.hit_limit() => self.remaining.set_exceeded(),
             None => {}
         }
     }
@@ -257,7 +250,6 @@ mod tests {
             let is_truncated = expected != "abc";
             assert_eq!(scan.hit_limit(), is_truncated);
             assert_eq!(bounded.budget_exceeded(), is_truncated);
-            assert!(!bounded.hit_tombstones());
         }
     }
 
@@ -306,6 +298,6 @@ mod tests {
             bytes: UNLIMITED,
         });
         assert!(bounded.range(&request).unwrap().kvs.is_empty());
-        assert!(bounded.hit_tombstones() && bounded.budget_exceeded());
+        assert!(bounded.budget_exceeded());
     }
 }

@@ -1,18 +1,25 @@
-//! History queries for operators: the sizes of all changes, and the changes to one key.
+//! Queries about changes: their sizes, and when certain keys have changed.
 
-use super::view::ReadView;
+use super::{budget::ReadBudget, view::ReadView};
 use crate::{
     error::Fault,
     ids::Revision,
-    mvcc::history,
+    mvcc::{history, versions},
     schema::{
         Family,
         rows::{self, LogChange, VerRow},
     },
+    span::KeySpan,
 };
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use sternpost_proto::mvccpb::KeyValue;
+
+/// A search for the next change gives up after this much, a fraction of a watch's read of history.
+const NEXT_CHANGE_BUDGET: ReadBudget = ReadBudget {
+    rows: 512,
+    bytes: 256 << 10,
+};
 
 /// Called with the key and the value length of each change; `Break` ends the walk.
 pub type VisitSize<'v> = dyn FnMut(&[u8], usize) -> ControlFlow<()> + 'v;
@@ -39,6 +46,21 @@ impl ReadView {
             Ok(flow)
         })?;
         Ok(next)
+    }
+
+    /// Returns a revision before which these keys have no change since `from`, at most the view's.
+    /// If they have few versions, it is that of their next change; otherwise it is `from`.
+    pub fn quiet_until(&self, key: &[u8], range_end: &[u8], from: i64) -> Result<i64, Fault> {
+        if !(self.compact_revision()..self.revision()).contains(&from) {
+            return Ok(from);
+        }
+        let bounded = self.with_budget(NEXT_CHANGE_BUDGET);
+        let (source, span) = (bounded.source(), KeySpan::new(key, range_end));
+        let first = versions::first_change(source.read, source.counts, span, from);
+        match bounded.budget_exceeded() {
+            true => Ok(from),
+            false => Ok(first?.unwrap_or(self.revision())),
+        }
     }
 
     /// Returns the last change to `key` at or before `revision`, unless it has been compacted. A
@@ -78,6 +100,57 @@ impl ReadView {
 mod tests {
     use super::*;
     use crate::fixture::{Store, bytes, put_op, success, text};
+
+    proptest::proptest! {
+        #[test]
+        fn keys_are_quiet_until_their_next_event(
+            steps in proptest::collection::vec((0..8_u8, "[a-d]"), 1..40),
+        ) {
+            let mut store = Store::memory();
+            for (kind, key) in &steps {
+                let revision = store.view().revision();
+                match kind {
+                    0 => _ = store.compact((revision - 2).max(1)),
+                    1 => _ = store.run_compaction(),
+                    2 => _ = store.delete(key, ""),
+                    3 => _ = store.delete(key, "d"),
+                    _ => _ = store.put(key, ""),
+                }
+            }
+            let view = store.view();
+            for from in view.compact_revision().max(1)..view.revision() {
+                let history = view.history(from, usize::MAX, usize::MAX).unwrap();
+                for (key, end) in [("a", ""), ("d", ""), ("b", "d"), ("c", "\0"), ("d", "a")] {
+                    let span = KeySpan::new(key.as_bytes(), end.as_bytes());
+                    let mut events = history.iter().flat_map(|it| &it.events);
+                    let next = events.find(|it| span.contains(&it.key));
+                    assert_eq!(
+                        view.quiet_until(key.as_bytes(), end.as_bytes(), from).unwrap(),
+                        next.map_or(view.revision(), |it| it.revision.main),
+                        "{key}..{end} from {from}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_counts_as_quiet_among_many_versions_or_before_the_compaction() {
+        let mut store = Store::memory();
+        for key in ["quiet", "other", "other"] {
+            store.put(key, "");
+        }
+        for _ in 0..=NEXT_CHANGE_BUDGET.rows {
+            store.put("busy", "");
+        }
+        store.compact(4).unwrap();
+        let view = store.view();
+        let until = |key: &str, from| view.quiet_until(key.as_bytes(), b"", from).unwrap();
+        assert_eq!(
+            [until("quiet", 3), until("quiet", 4), until("busy", 4)],
+            [3, view.revision(), 4]
+        );
+    }
 
     #[test]
     fn changes_before_the_compaction_are_not_returned() {

@@ -2,6 +2,7 @@
 
 use super::view::ReadView;
 use crate::{
+    backend::Uncached,
     error::{Fault, ReadError, Rejection},
     mvcc::hash::{HashScope, Hasher},
 };
@@ -57,7 +58,9 @@ impl ReadView {
 impl HashTask {
     /// Reads about `rows_max` rows. Returns the response when the hash is complete.
     pub fn step(&mut self, rows_max: usize) -> Result<Option<HashKv>, Fault> {
-        let hash = self.hasher.step(self.view.snapshot(), rows_max)?;
+        let hash = self
+            .hasher
+            .step(&Uncached(self.view.snapshot()), rows_max)?;
         Ok(hash.map(|hash| HashKv {
             hash,
             hash_revision: self.scope.revision,

@@ -7,12 +7,15 @@
 use super::{Delivery, SessionKey, events::Memo};
 use crate::watch::{
     queue::Origin,
-    registry::{Watch, WatcherKey},
+    registry::{Selector, Watch, WatcherKey},
     response::Notice,
     session::End,
     turn::{Matches, Turn},
 };
-use std::collections::HashMap;
+use std::{collections::HashMap, ops::Range};
+
+/// More watchers than this don't skip revisions, because they would no longer share their turns.
+const SKIPPING_WATCHERS_MAX: usize = 16;
 
 impl Delivery {
     /// Whether any watcher needs events from the history.
@@ -57,6 +60,24 @@ impl Delivery {
                 return Some(from);
             }
             self.stall(key);
+        }
+    }
+
+    /// The keys of a watcher that needs revision `from` next, if it may skip ahead on its own.
+    pub fn may_skip(&self, from: i64) -> Option<Selector> {
+        if self.registry.catching_up_len() > SKIPPING_WATCHERS_MAX {
+            return None;
+        }
+        let key = *self.registry.catching_up_in(from, from).first()?;
+        Some(self.registry.get(key).watch.selector.clone())
+    }
+
+    /// Moves the watchers of `selector` past revisions in which its keys have no event.
+    pub fn skip(&mut self, selector: &Selector, quiet: Range<i64>) {
+        for key in self.registry.catching_up_in(quiet.start, quiet.end - 1) {
+            if self.registry.get(key).watch.selector == *selector {
+                self.registry.advance(key, quiet.end);
+            }
         }
     }
 

@@ -203,6 +203,14 @@ impl World {
         let view = self.reads.view();
         self.delivery.cancel_compacted(view.compact_revision());
         let from = self.delivery.next_turn()?;
+        // In production, only long stretches are skipped.
+        if from % 3 == 0
+            && let Some(selector) = self.delivery.may_skip(from)
+        {
+            let (key, range_end) = selector.span();
+            let until = view.quiet_until(key, range_end, from).unwrap();
+            self.delivery.skip(&selector, from..until);
+        }
         let limits = TurnLimits {
             revisions: revisions_max,
             bytes: usize::MAX,

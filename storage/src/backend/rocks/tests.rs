@@ -130,6 +130,28 @@ fn a_scan_fails_at_a_damaged_block() {
 }
 
 #[test]
+fn scans_count_the_dead_rows_that_a_flush_would_drop() {
+    let Manual { rocks, .. } = &Manual::new();
+    let skipped_after_a_scan = |writes: u32| {
+        for number in 0..100 * writes {
+            rocks
+                .write(&row(Family::Cur, number % 100, Some(b"v")))
+                .unwrap();
+        }
+        let mut scan = rocks.scan(Family::Cur, b"", None).unwrap();
+        while scan.item().is_some() {
+            scan.advance().unwrap();
+        }
+        drop(scan);
+        rocks.skipped_rows()
+    };
+    assert_eq!(skipped_after_a_scan(1), 0);
+    assert_eq!(skipped_after_a_scan(3), 300);
+    rocks.flush().unwrap();
+    assert_eq!(skipped_after_a_scan(0), 0);
+}
+
+#[test]
 fn a_limited_scan_reports_that_it_stopped_among_deleted_rows() {
     let manual = Manual::new();
     manual.write_file(Family::Log, 0..100, Some(b"v"));
