@@ -109,7 +109,7 @@ async fn measure(target: Target, options: &Options, begin: impl FnOnce()) -> Sam
     let length = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
     tokio::time::sleep(length / 3).await;
     begin();
-    let sampler = Sampler::start(target.pid());
+    let sampler = Sampler::anonymous(target.pid());
     let (from, cpu_before) = (Instant::now(), usage::cpu_secs(target.pid()));
     tokio::time::sleep(length).await;
     let cpu_secs = usage::cpu_secs(target.pid()) - cpu_before;

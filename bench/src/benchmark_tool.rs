@@ -23,7 +23,7 @@ const COLUMNS: [(&str, ReadValue<Sample>); 7] = [
     ("p99 ms", |sample| sample.p99),
     ("p99.9 ms", |sample| sample.p999),
     ("CPU us/op", |sample| sample.cpu_us),
-    ("RSS MiB", |sample| sample.rss_mib),
+    ("memory MiB", |sample| sample.rss_mib),
     ("disk MiB", |sample| sample.disk_mib),
 ];
 
@@ -111,7 +111,7 @@ fn sample_floor(floor: Floor, case: &Workload) -> Sample {
     let cpu = usage::cpu_secs(server.pid()) - before;
     Sample {
         cpu_us: cpu * 1e6 / f64::from(case.operations),
-        rss_mib: usage::rss_mib(server.pid()),
+        rss_mib: usage::rss_anon_mib(server.pid()),
         ..read(&text)
     }
 }
@@ -127,7 +127,7 @@ fn sample(kind: Kind, case: &Workload) -> Sample {
     let cpu = usage::cpu_secs(target.pid()) - before;
     Sample {
         cpu_us: cpu * 1e6 / f64::from(case.operations),
-        rss_mib: usage::rss_mib(target.pid()),
+        rss_mib: usage::rss_anon_mib(target.pid()),
         disk_mib: usage::disk_mib(target.data_dir()),
         ..read(&text)
     }

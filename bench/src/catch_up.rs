@@ -136,11 +136,11 @@ async fn measure(kind: Kind, kept_entries: u64, options: &Options) -> Sample {
     tokio::time::sleep(window).await;
     let quiet_end = Instant::now();
     let pid = cluster.member(leader).pid();
-    let before = usage::rss_mib(pid);
-    let sampler = Sampler::start(pid);
+    let before = usage::rss_anon_mib(pid);
+    let sampler = Sampler::anonymous(pid);
     let begun = Instant::now();
     cluster.spawn(follower);
-    let follower_sampler = Sampler::start(cluster.member(follower).pid());
+    let follower_sampler = Sampler::anonymous(cluster.member(follower).pid());
     cluster.wait_caught_up(follower, leader, LIMIT).await;
     let took = begun.elapsed();
     // If the catch-up was shorter than the window, keep measuring until the window ends, so that

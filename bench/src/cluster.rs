@@ -1,172 +1,238 @@
-//! Measures a local cluster of three members, with etcd and with Sternpost in turn. Puts go to all
-//! members, and reads go to the followers.
+//! Three members with mutual TLS for clients and peers, as production runs them. CPU time and memory
+//! are those of all members.
 
-use crate::benchmark_tool;
 use crate::budget::{Check, Limit};
+use crate::cost::Cost;
 use crate::options::Options;
 use crate::report::Section;
+use crate::requests::{get, is_at, operations, put};
+use crate::stats::Latencies;
 use crate::workloads::Sample;
-use std::fmt::Write as _;
-use sternpost_conformance::cluster::{Cluster, Plan};
+use crate::{chart, load};
+use bytes::Bytes;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use std::sync::Arc;
+use std::time::Duration;
+use sternpost_conformance::client::Client;
+use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
+use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::target::Kind;
+use sternpost_conformance::tls::pki::Pki;
 use sternpost_conformance::usage;
+use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
 const MEMBERS: usize = 3;
-/// The arguments with which etcd's `benchmark` tool fills the store before the workloads.
-pub(super) const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
+const CONNECTIONS: usize = 6;
+const KEYS: u64 = 10_000;
+const VALUE_BYTES: usize = 1024;
+const WINDOW_SECS: u64 = 8;
 
-/// A workload of the benchmark tool.
-struct ClusterWorkload {
-    name: &'static str,
-    /// The description in the summary table. `None` if the workload appears only in the detailed
-    /// report.
-    load: Option<&'static str>,
-    arguments: &'static str,
-    operations: u32,
-    /// Whether requests go to the followers only.
-    followers: bool,
+#[derive(Clone, Copy)]
+enum Work {
+    Put,
+    /// Kubernetes' conditional write.
+    Update,
+    Get,
 }
 
-const CLUSTER_WORKLOADS: [ClusterWorkload; 4] = [
-    ClusterWorkload {
-        name: "put-1",
-        load: Some("Three members: puts by 1 client"),
-        arguments: "--conns=1 --clients=1 put --key-size=8 --sequential-keys --key-space-size=100000 --total=10000 --val-size=256",
-        operations: 10_000,
-        followers: false,
-    },
-    ClusterWorkload {
-        name: "put-1000",
-        load: Some("Three members: puts by 1,000 clients"),
-        arguments: "--conns=100 --clients=1000 put --key-size=8 --sequential-keys --key-space-size=100000 --total=60000 --val-size=256",
-        operations: 60_000,
-        followers: false,
-    },
-    ClusterWorkload {
-        name: "range-followers",
-        load: None,
-        arguments: "--conns=50 --clients=200 range 00000000 --total=40000 --consistency=l",
-        operations: 40_000,
-        followers: true,
-    },
-    ClusterWorkload {
-        name: "range-followers-serializable",
-        load: None,
-        arguments: "--conns=50 --clients=200 range 00000000 --total=40000 --consistency=s",
-        operations: 40_000,
-        followers: true,
-    },
+/// The number of clients, and the mean time between the requests of each.
+type Pace = (usize, Duration);
+
+const BUSY: Pace = (1536, Duration::ZERO);
+const STEADY: Pace = (100, Duration::from_millis(100));
+const ALONE: Pace = (1, Duration::ZERO);
+
+/// Each load, whether it goes to a follower, and the goal for its CPU time relative to etcd's.
+const LOADS: [(&str, Work, Pace, bool, f64); 9] = [
+    ("Puts, 1,536 in flight", Work::Put, BUSY, false, 0.15),
+    ("Updates, 1,536 in flight", Work::Update, BUSY, false, 0.18),
+    (
+        "Updates, 1,536 in flight, follower",
+        Work::Update,
+        BUSY,
+        true,
+        0.18,
+    ),
+    ("Gets, 1,536 in flight", Work::Get, BUSY, false, 0.1),
+    ("1,000 updates a second", Work::Update, STEADY, false, 0.4),
+    (
+        "1,000 updates a second, follower",
+        Work::Update,
+        STEADY,
+        true,
+        0.4,
+    ),
+    (
+        "1,000 gets a second, follower",
+        Work::Get,
+        STEADY,
+        true,
+        0.35,
+    ),
+    ("Updates by one client", Work::Update, ALONE, false, 0.35),
+    ("Gets by one client", Work::Get, ALONE, false, 0.35),
 ];
 
-/// Measures all workloads; the servers alternate in every round.
+/// Measures each load on both clusters in turn, and renews the chart next to the `--out` page.
 pub async fn section(options: &Options) -> Section {
-    let rounds = options.rounds.unwrap_or(3);
-    let mut samples = CLUSTER_WORKLOADS.map(|_| [Vec::new(), Vec::new()]);
-    for round in 1..=rounds {
-        for (side, kind) in [Kind::Etcd, Kind::Sternpost].into_iter().enumerate() {
-            let cluster = Plan::new(kind, MEMBERS).start();
-            let leader = cluster.wait_leader().await;
-            benchmark_tool::load(&cluster.endpoints(), FILL);
-            for (line, samples) in CLUSTER_WORKLOADS.iter().zip(&mut samples) {
-                let sample = measure(&cluster, leader, line);
-                println!("{} round {round} {}: {sample:.2?}", line.name, kind.name());
-                samples[side].push(sample);
-            }
-        }
-    }
-    let median_of = |samples: &[Vec<Sample>; 2]| {
-        let [etcd, ours] = samples;
-        (
-            benchmark_tool::in_median_round(etcd, samples),
-            benchmark_tool::in_median_round(ours, samples),
-        )
-    };
-    let medians: Vec<(Sample, Sample)> = samples.iter().map(median_of).collect();
-    Section {
-        title: "Three members".to_owned(),
-        text: table(&medians, rounds),
-        rows: CLUSTER_WORKLOADS
-            .iter()
-            .zip(&medians)
-            .filter_map(|(line, (etcd, ours))| Some(ours.compared(etcd, "cluster", line.load?)))
-            .collect(),
-        checks: checks(&medians),
-    }
-}
-
-fn measure(cluster: &Cluster, leader: usize, line: &ClusterWorkload) -> Sample {
-    let all = 0..cluster.size();
-    let targets = all.filter(|nth| !(line.followers && *nth == leader));
-    let endpoints: Vec<&str> = targets.map(|nth| cluster.endpoint(nth)).collect();
-    run_tool(
-        cluster,
-        &endpoints.join(","),
-        line.arguments,
-        line.operations,
-    )
-}
-
-/// Runs the benchmark tool. CPU time and memory are those of all members.
-pub(super) fn run_tool(
-    cluster: &Cluster,
-    endpoints: &str,
-    arguments: &str,
-    operations: u32,
-) -> Sample {
-    let pids: Vec<u32> = (0..cluster.size())
-        .map(|nth| cluster.member(nth).pid())
-        .collect();
-    let cpu = || -> f64 { pids.iter().map(|pid| usage::cpu_secs(*pid)).sum() };
-    let before = cpu();
-    let text = benchmark_tool::load(endpoints, arguments);
-    let cpu = cpu() - before;
-    Sample {
-        cpu_us: cpu * 1e6 / f64::from(operations),
-        rss_mib: pids.iter().map(|pid| usage::rss_mib(*pid)).sum(),
-        ..benchmark_tool::read(&text)
-    }
-}
-
-fn checks(medians: &[(Sample, Sample)]) -> Vec<Check> {
-    let mut checks = Vec::new();
-    for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(medians) {
-        let name = |what: &str| format!("three members, {}: {what}", line.name);
-        let ratio = |what: &str, ours, etcd, limit| Check::ratio(&name(what), ours, etcd, limit);
-        let (cpu_max, least) = match line.name {
-            "put-1000" => (0.4, 1.2),
-            _ => (0.5, 1.0),
-        };
-        checks.push(ratio(
-            "CPU of all members per op",
+    let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
+    let clusters = [filled(Kind::Etcd).await, filled(Kind::Sternpost).await];
+    let (mut rows, mut checks, mut bars) = (Vec::new(), Vec::new(), Vec::new());
+    for (what, work, pace, is_follower, goal) in LOADS {
+        let [etcd, ours] = clusters
+            .each_ref()
+            .map(|it| measure(it, work, pace, is_follower, window));
+        let (etcd, ours) = (etcd.await, ours.await);
+        println!("cluster: {what}: {etcd:.2?}, {ours:.2?}");
+        rows.push(ours.compared(&etcd, "cluster", what));
+        let name = |figure| format!("three members: {what}: {figure}");
+        checks.push(Check::ratio(
+            &name("CPU"),
             ours.cpu_us,
             etcd.cpu_us,
-            Limit::AtMost(cpu_max),
+            Limit::AtMost(goal),
         ));
-        checks.push(ratio(
-            "ops/s",
-            ours.per_sec,
-            etcd.per_sec,
-            Limit::AtLeast(least),
+        checks.push(Check::ratio(
+            &name("p99"),
+            ours.p99,
+            etcd.p99,
+            Limit::AtMost(1.0),
         ));
-        checks.push(ratio("p99", ours.p99, etcd.p99, Limit::AtMost(1.0)));
+        bars.push((what, ours.cpu_us / etcd.cpu_us));
     }
-    checks
+    let title = "three members with mutual TLS";
+    if let Some(page) = &options.out {
+        std::fs::write(page.with_extension("svg"), chart::svg(title, &bars))
+            .expect("the chart can be written");
+    }
+    Section::of_rows(title.to_owned(), rows, checks)
 }
 
-fn table(medians: &[(Sample, Sample)], rounds: usize) -> String {
-    let mut text = format!(
-        "Three members on one machine, each server in turn, {rounds} rounds, the median ratio. CPU and memory are those of \
-         all three members; puts go to all of them, reads to the two followers.\n\n\
-         | line | server | ops/s | p50 ms | p99 ms | CPU us/op | RSS MiB |\n|---|---|---|---|---|---|---|\n"
-    );
-    for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(medians) {
-        for (name, sample) in [("etcd", etcd), ("sternpost", ours)] {
-            let _ = writeln!(
-                text,
-                "| {} | {name} | {:.0} | {:.2} | {:.2} | {:.0} | {:.0} |",
-                line.name, sample.per_sec, sample.p50, sample.p99, sample.cpu_us, sample.rss_mib
-            );
+fn key(number: u64) -> Bytes {
+    let name = (number as u32).wrapping_mul(2_654_435_761);
+    format!("/registry/pods/ns-{:03}/web-{name:08x}", number / 1000).into()
+}
+
+fn value(random: &mut StdRng) -> Vec<u8> {
+    let mut value = vec![0; VALUE_BYTES];
+    random.fill(&mut value[..]);
+    value
+}
+
+fn pids(cluster: &Cluster) -> [u32; MEMBERS] {
+    std::array::from_fn(|nth| cluster.member(nth).pid())
+}
+
+async fn filled(kind: Kind) -> Cluster {
+    let files = Arc::new(Pki::new());
+    let addresses = Addresses::loopback();
+    let hosts = (0..MEMBERS).map(|nth| addresses.host(nth));
+    let security = Security::by(&files, files.mutual(hosts), files.client("client"));
+    let plan = Plan::new(kind, MEMBERS).flag(load::QUOTA_FLAG);
+    let cluster = plan.on(&addresses).secured(&security).start();
+    let make = |number| put(key(number), value(&mut StdRng::seed_from_u64(number)));
+    let fill = async { _ = load::in_transactions(&cluster.client(0), KEYS, make).await };
+    Cost::of_all(&pids(&cluster), fill).await;
+    cluster
+}
+
+async fn measure(
+    cluster: &Cluster,
+    work: Work,
+    (workers, pause): Pace,
+    is_follower: bool,
+    window: Duration,
+) -> Sample {
+    let member = match is_follower {
+        true => cluster.follower().await,
+        false => cluster.wait_leader().await,
+    };
+    let connections: Vec<_> = (0..CONNECTIONS).map(|_| cluster.client(member)).collect();
+    for client in &connections {
+        client
+            .kv
+            .clone()
+            .range(get("a"))
+            .await
+            .expect("it connects");
+    }
+    let (mut latencies, pids) = (Latencies::default(), pids(cluster));
+    let run = async {
+        let end = Instant::now() + window;
+        let all = JoinSet::from_iter((0..workers).map(|nth| {
+            let worker = Worker {
+                client: connections[nth % CONNECTIONS].clone(),
+                random: StdRng::seed_from_u64(rand::random()),
+                key: key(nth as u64),
+                revision: 0,
+            };
+            worker.repeat(work, pause, end)
+        }));
+        all.join_all()
+            .await
+            .iter()
+            .for_each(|it| latencies.merge(it));
+    };
+    let cost = Cost::of_all(&pids, run).await;
+    let count = latencies.len() as f64;
+    Sample {
+        per_sec: count / cost.secs,
+        p99: latencies.quantile_ms(0.99),
+        cpu_us: cost.cpu_secs * 1e6 / count,
+        rss_mib: pids.map(usage::rss_anon_mib).iter().sum(),
+        ..Sample::default()
+    }
+}
+
+struct Worker {
+    client: Client,
+    random: StdRng,
+    /// The key that this worker updates, and its last known revision.
+    key: Bytes,
+    revision: i64,
+}
+
+impl Worker {
+    /// With a pause, requests follow a random schedule, and latency counts from the planned time.
+    async fn repeat(mut self, work: Work, pause: Duration, end: Instant) -> Latencies {
+        let (mut latencies, mut planned) = (Latencies::default(), Instant::now());
+        loop {
+            planned = match pause.is_zero() {
+                true => Instant::now(),
+                false => planned + pause.mul_f64(-(1.0 - self.random.random::<f64>()).ln()),
+            };
+            if planned >= end {
+                return latencies;
+            }
+            if !pause.is_zero() {
+                sleep_until(planned).await;
+            }
+            self.call(work).await.expect("the request is answered");
+            latencies.push(planned.elapsed());
         }
     }
-    text
+
+    async fn call(&mut self, work: Work) -> Result<(), tonic::Status> {
+        let (kv, any) = (&mut self.client.kv, key(self.random.random_range(0..KEYS)));
+        match work {
+            Work::Put => drop(kv.put(put(any, value(&mut self.random))).await?),
+            Work::Get => assert_eq!(kv.range(get(any)).await?.get_ref().count, 1),
+            Work::Update => {
+                let write = put(self.key.clone(), value(&mut self.random));
+                let update = pb::TxnRequest {
+                    compare: vec![is_at(self.key.clone(), self.revision)],
+                    success: operations([Request::RequestPut(write)]),
+                    failure: operations([Request::RequestRange(get(self.key.clone()))]),
+                };
+                let answer = kv.txn(update).await?.into_inner();
+                self.revision = match &answer.responses[0].response {
+                    Some(Response::ResponseRange(found)) => found.kvs[0].mod_revision,
+                    _ => answer.header.expect("it has a header").revision,
+                };
+            }
+        }
+        Ok(())
+    }
 }

@@ -27,14 +27,19 @@ impl Cost {
 
     /// Runs `work` against an idle server.
     pub async fn of(target: &Target, work: impl Future<Output = ()>) -> Self {
-        let cpu = || usage::cpu_secs(target.pid());
+        Self::of_all(&[target.pid()], work).await
+    }
+
+    /// Runs `work` against several idle processes, and adds their CPU times.
+    pub async fn of_all(pids: &[u32], work: impl Future<Output = ()>) -> Self {
+        let cpu = || pids.iter().map(|pid| usage::cpu_secs(*pid)).sum::<f64>();
         let (cpu_before, begun) = (cpu(), Instant::now());
         work.await;
         let took = begun.elapsed();
         loop {
             let last = cpu();
             tokio::time::sleep(IDLE_WINDOW).await;
-            if cpu() - last < IDLE_CPU_SECS {
+            if cpu() - last < IDLE_CPU_SECS * pids.len() as f64 {
                 return Self {
                     cpu_secs: cpu() - cpu_before,
                     secs: took.as_secs_f64(),

@@ -137,9 +137,7 @@ fn pods(limit: i64) -> pb::RangeRequest {
 }
 
 async fn filled(kind: Kind) -> Cluster {
-    let cluster = Plan::new(kind, 3)
-        .flag("--quota-backend-bytes=8589934592")
-        .start();
+    let cluster = Plan::new(kind, 3).flag(crate::load::QUOTA_FLAG).start();
     let (client, value) = (cluster.client(0), value(1024));
     let writers = (0..100).map(async |first| {
         for number in (first..PODS).step_by(100) {

@@ -186,7 +186,7 @@ impl MaintenanceRun {
         )
         .await;
         Self {
-            sampler: Sampler::start(target.pid()),
+            sampler: Sampler::anonymous(target.pid()),
             target,
             content,
             keys,

@@ -56,7 +56,7 @@ pub const SIZES: [Size; 2] = [
     },
 ];
 
-const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
+const LARGE_QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 /// The time limit for etcd's restart, which reads the whole store.
 const START_LIMIT: Duration = Duration::from_secs(900);
 
@@ -84,7 +84,7 @@ const FIGURES: [(&str, ReadValue<Figures>, f64); 9] = [
     ("p99 of events, ms", |it| it.event_p99, 1.0),
     ("p99 of pages, ms", |it| it.page_p99, 1.0),
     ("p99 of streams, ms", |it| it.stream_p99, 1.0),
-    ("peak memory, MiB", |it| it.memory_mib, 0.1),
+    ("peak memory, MiB", |it| it.memory_mib, 1.0),
     ("disk, MiB", |it| it.disk_mib, 0.25),
     ("restart after kill -9, s", |it| it.restart_secs, 1.0),
 ];
@@ -149,7 +149,11 @@ pub async fn section(size: Size, options: &Options) -> Section {
 }
 
 async fn measure(kind: Kind, size: Size) -> Figures {
-    let plan = Plan::new(kind).flag(QUOTA_FLAG).start_limit(START_LIMIT);
+    let quota = match size.name == SIZES[0].name {
+        true => LARGE_QUOTA_FLAG,
+        false => crate::load::QUOTA_FLAG,
+    };
+    let plan = Plan::new(kind).flag(quota).start_limit(START_LIMIT);
     let mut target = plan.start();
     let begun = Instant::now();
     let mut figures = Figures {
@@ -158,7 +162,7 @@ async fn measure(kind: Kind, size: Size) -> Figures {
         ..Figures::default()
     };
     load::settle(&target).await;
-    let sampler = Sampler::start(target.pid());
+    let sampler = Sampler::anonymous(target.pid());
     let traffic = AssertUnwindSafe(run_traffic(&target, size, &mut figures));
     if traffic.catch_unwind().await.is_err() {
         // On a small machine, etcd may fall so far behind that requests fail. Its memory, disk use

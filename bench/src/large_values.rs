@@ -207,7 +207,7 @@ impl Size {
         for (load, rate) in [(QUIET, None), (STEADY, Some(steady)), (FULL, None)] {
             let loading = (load != QUIET).then(|| Loading::start(&target, self.bytes, rate));
             tokio::time::sleep(PAUSE).await;
-            let sampler = Sampler::start(target.pid());
+            let sampler = Sampler::anonymous(target.pid());
             let mib = || loading.as_ref().map_or(0.0, Loading::mib);
             let (cpu, loaded) = (usage::cpu_secs(target.pid()), mib());
             let (from, to) = (Instant::now(), Instant::now() + window);
@@ -237,7 +237,8 @@ fn tables<'a>(
     text: &mut String,
     servers: impl Iterator<Item = &'a (&'a str, &'a [Round])> + Clone,
 ) {
-    *text += "| full load | MiB/s | server CPU, ms a MiB | RSS peak, MiB |\n|---|---:|---:|---:|\n";
+    *text +=
+        "| full load | MiB/s | server CPU, ms a MiB | peak memory, MiB |\n|---|---:|---:|---:|\n";
     for (server, rounds) in servers.clone() {
         let cell = |of: fn(&Round) -> f64| number(median_of(rounds, of));
         let (rate, cpu) = (cell(|r| r.mib_per_sec), cell(|r| r.cpu_ms_per_mib));

@@ -13,8 +13,8 @@ use sternpost_conformance::work::content::Content;
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 use tokio::task::JoinSet;
 
-/// A quota that is large enough for ten million keys on both servers.
-pub const QUOTA_FLAG: &str = "--quota-backend-bytes=17179869184";
+/// The largest quota that etcd recommends, and a common one.
+pub const QUOTA_FLAG: &str = "--quota-backend-bytes=8589934592";
 /// Enough concurrent clients to load a store quickly.
 pub const CLIENTS: usize = 500;
 /// Connections that the clients share.

@@ -7,7 +7,7 @@
 //! and `--rounds` change the size of a run. `--runs` repeats the data sets. `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its detailed report is printed and appended to the `--details`
-//! file. The section's summary rows replace its old rows in the table of the `--out` page. Results
+//! file. If the section belongs to a table of the `--out` page, its summary rows replace the old ones. Results
 //! that miss their limits are listed at the end. With `--assert`, any such result makes the exit
 //! code 1.
 
@@ -16,11 +16,13 @@ mod archive;
 mod benchmark_tool;
 mod budget;
 mod catch_up;
+mod chart;
 mod cluster;
 mod connection_load;
 mod console;
 mod cost;
 mod floods;
+mod hot_keys;
 mod housekeeping;
 mod large_cluster;
 mod large_store;
@@ -38,13 +40,17 @@ mod options;
 mod quota;
 mod real_data;
 mod report;
+mod requests;
 mod restore;
+mod same_limit;
 mod short_ranges;
 mod slow_watcher;
 mod small_defragment;
 mod snapshot;
 mod stats;
 mod store;
+mod tables;
+mod watch_progress;
 mod workloads;
 
 use budget::Check;
@@ -95,6 +101,10 @@ fn main() -> ExitCode {
 
 /// Runs the selected sections.
 fn measure(run: &mut Run<'_>, options: &Options) {
+    run.asynchronous("cluster", || cluster::section(options));
+    run.asynchronous("hot-keys", || hot_keys::section(options));
+    run.asynchronous("watch-progress", || watch_progress::section(options));
+    run.asynchronous("same-limit", || same_limit::section(options));
     for set in &real_data::DATA_SETS {
         run.asynchronous(set.name, || set.section(options));
     }
@@ -121,7 +131,6 @@ fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("slow-watcher", || slow_watcher::section(options));
     run.asynchronous("many-watches", || many_watches::section(options));
     run.asynchronous("snapshot", || snapshot::section(options));
-    run.asynchronous("cluster", || cluster::section(options));
     run.asynchronous("mixed", || mixed::section(options));
     run.asynchronous("catch-up", || catch_up::section(options));
     run.asynchronous("archive", || archive::section(options));

@@ -61,7 +61,10 @@ pub async fn section(options: &Options) -> Section {
         }
         if let Some(etcd) = etcd {
             checks.push(Check::absolute(
-                &format!("RSS of an idle watch compared with etcd: {}", spread.name()),
+                &format!(
+                    "memory of an idle watch compared with etcd: {}",
+                    spread.name()
+                ),
                 ours.kib_each / etcd.kib_each,
                 "x",
                 Limit::AtMost(1.0),
@@ -82,14 +85,14 @@ async fn measure(kind: Kind, spread: Spread, watches: u64) -> Figures {
     // frees, and that memory must not be attributed to the watches.
     put_all(&target, watches).await;
     load::settle(&target).await;
-    let before = usage::rss_mib(target.pid());
+    let before = usage::rss_anon_mib(target.pid());
     #[allow(clippy::cast_precision_loss)]
     let each = |rss: f64| (rss - before) * 1024.0 / watches as f64;
     let start = Instant::now();
     let mut opened = Watches::open(&target, spread, watches).await;
     let create_secs = start.elapsed().as_secs_f64();
     load::settle(&target).await;
-    let kib_each = each(usage::rss_mib(target.pid()));
+    let kib_each = each(usage::rss_anon_mib(target.pid()));
     let start = Instant::now();
     opened.put_and_receive_all(&target).await;
     let events_secs = start.elapsed().as_secs_f64();
@@ -98,7 +101,7 @@ async fn measure(kind: Kind, spread: Spread, watches: u64) -> Figures {
         create_secs,
         kib_each,
         events_secs,
-        kib_each_after: each(usage::rss_mib(target.pid())),
+        kib_each_after: each(usage::rss_anon_mib(target.pid())),
     };
     println!(
         "many watches, {}, {}: {figures:.2?}",

@@ -2,14 +2,16 @@
 
 use crate::benchmark_tool::{self, in_median_round};
 use crate::budget::{Check, Limit};
-use crate::cluster;
 use crate::options::Options;
 use crate::report::Section;
 use crate::workloads::Sample;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::target::Kind;
+use sternpost_conformance::usage;
 
 const MEMBERS: usize = 3;
+/// The arguments with which etcd's `benchmark` tool fills the store before the workloads.
+const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
 /// The description of each mixture, its number of Sternpost members, and its leader. The first
 /// members run Sternpost.
 const MIXTURES: [(&str, usize, usize); 4] = [
@@ -50,7 +52,7 @@ async fn start(switched: usize, leader: usize) -> Cluster {
         cluster.switch_in_place(nth);
     }
     cluster.make_leader(leader).await;
-    benchmark_tool::load(&cluster.endpoints(), cluster::FILL);
+    benchmark_tool::load(&cluster.endpoints(), FILL);
     cluster
 }
 
@@ -58,5 +60,21 @@ fn put(cluster: &Cluster, (connections, clients, puts): (u32, u32, u32)) -> Samp
     let arguments = format!(
         "--conns={connections} --clients={clients} put --key-size=8 --sequential-keys --key-space-size=100000 --total={puts} --val-size=256"
     );
-    cluster::run_tool(cluster, &cluster.endpoints(), &arguments, puts)
+    run_tool(cluster, &cluster.endpoints(), &arguments, puts)
+}
+
+/// Runs the benchmark tool. CPU time and memory are those of all members.
+fn run_tool(cluster: &Cluster, endpoints: &str, arguments: &str, operations: u32) -> Sample {
+    let pids: Vec<u32> = (0..cluster.size())
+        .map(|nth| cluster.member(nth).pid())
+        .collect();
+    let cpu = || -> f64 { pids.iter().map(|pid| usage::cpu_secs(*pid)).sum() };
+    let before = cpu();
+    let text = benchmark_tool::load(endpoints, arguments);
+    let cpu = cpu() - before;
+    Sample {
+        cpu_us: cpu * 1e6 / f64::from(operations),
+        rss_mib: pids.iter().map(|pid| usage::rss_anon_mib(*pid)).sum(),
+        ..benchmark_tool::read(&text)
+    }
 }

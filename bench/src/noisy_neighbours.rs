@@ -136,7 +136,7 @@ impl Table {
         let text = format!(
             "{rate} gets, {rate} lists of {LISTED} keys and {rate} puts a second from open-loop clocks, latency from the time a \
              request is due, {setup}. Medians of pairs of windows, one with the background work and one without.\n\n\
-             | work | server | call | p50 ms | p99 ms | longest | p50 without | p99 without | longest without | RSS peak, MiB |\n\
+             | work | server | call | p50 ms | p99 ms | longest | p50 without | p99 without | longest without | peak memory, MiB |\n\
              |---|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
         );
         Self {
@@ -233,7 +233,7 @@ pub async fn measure_pairs(
 ) -> Vec<Pair> {
     let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
     let rate = options.rate.unwrap_or(RATE);
-    let sampler = Sampler::start(target.pid());
+    let sampler = Sampler::anonymous(target.pid());
     let mut pairs = Vec::new();
     for _ in 0..options.rounds.unwrap_or(ALTERNATIONS) {
         tokio::time::sleep(PAUSE).await;

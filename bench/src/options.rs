@@ -1,12 +1,13 @@
 //! The command line of the benchmark.
 
+use crate::tables::{MAIN, TABLES};
 use std::path::PathBuf;
 
 /// The options of a run. The performance limits are meant for the default sizes.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Names of workloads and sections to run; `None` selects all.
-    pub only: Option<Vec<String>>,
+    /// Names of the workloads, sections and tables to run.
+    pub only: Vec<String>,
     /// How many rounds to run for each workload, or how many pairs of windows to measure for each
     /// operation.
     pub rounds: Option<usize>,
@@ -36,7 +37,7 @@ impl Options {
     /// Returns a message if an option is unknown, or if its value is missing or invalid.
     pub fn read(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut options = Self {
-            only: None,
+            only: vec![MAIN.name.to_owned()],
             rounds: None,
             runs: None,
             keys: None,
@@ -68,7 +69,7 @@ impl Options {
                     .map_err(|_| format!("{name} needs a number, not {value}"))
             };
             match name.as_str() {
-                "--only" => options.only = Some(value.split(',').map(str::to_owned).collect()),
+                "--only" => options.only = value.split(',').map(str::to_owned).collect(),
                 "--rounds" => options.rounds = usize::try_from(number()?).ok(),
                 "--runs" => options.runs = Some(number()?),
                 "--keys" => options.keys = Some(number()?),
@@ -85,8 +86,9 @@ impl Options {
     /// Whether a workload or section is selected.
     #[must_use]
     pub fn wants(&self, name: &str) -> bool {
-        let only = self.only.as_ref();
-        only.is_none_or(|names| names.iter().any(|wanted| wanted == name))
+        let is_named = |name: &str| self.only.iter().any(|wanted| wanted == name);
+        let mut tables = TABLES.iter().filter(|table| is_named(table.name));
+        is_named(name) || tables.any(|table| table.sections.contains(&name))
     }
 
     /// Formats the options that change the size of the run, such as `, --rounds 5, --keys 9`.
@@ -124,7 +126,8 @@ mod tests {
         assert_eq!((options.rounds, options.reference), (Some(5), false));
         assert!(options.assert && options.details.is_some());
         assert_eq!(options.sizes(), ", --rounds 5, --runs 3, --keys 9");
-        assert!(read("").expect("no option is required").wants("anything"));
+        let default = read("").expect("no option is required");
+        assert!(default.wants("cluster") && !default.wants("large-store"));
         for line in ["--only", "--rounds x", "--fast 1"] {
             assert!(read(line).is_err(), "{line}");
         }

@@ -1,8 +1,7 @@
 //! Stores like those of users: objects written in random order, half of them updated once. Each kind
 //! of work is charged with the background work that follows it.
 
-mod chart;
-mod work;
+pub mod work;
 
 use crate::budget::{Check, Limit};
 use crate::cost::Cost;
@@ -19,6 +18,8 @@ use work::{Objects, WORKS};
 
 /// The largest data set that etcd is measured with.
 const ETCD_BYTES_MAX: u64 = 8 << 30;
+/// The largest data set that fits into a common quota, with its updates.
+const COMMON_BYTES_MAX: u64 = 2 << 30;
 
 /// The content of a store.
 pub struct DataSet {
@@ -101,7 +102,7 @@ impl Figures {
 }
 
 impl DataSet {
-    /// Measures the servers in turn. The set `pods` also renews the chart next to the `--out` page.
+    /// Measures the servers in turn.
     pub async fn section(&self, options: &Options) -> Section {
         let keys = options.keys.unwrap_or(self.keys);
         let rounds = options.rounds.unwrap_or(3);
@@ -125,7 +126,7 @@ impl DataSet {
             ),
             ..Row::default()
         }];
-        let (mut checks, mut bars) = (Vec::new(), Vec::new());
+        let mut checks = Vec::new();
         for ((&(_, what, goal), theirs), own) in WORKS.iter().zip(etcd.costs).zip(ours.costs) {
             rows.push(own.row(theirs, self.name, what));
             if has_etcd {
@@ -142,27 +143,24 @@ impl DataSet {
                     theirs.secs,
                     Limit::AtMost(1.0),
                 ));
-                bars.push((what, own.cpu_secs / theirs.cpu_secs));
             }
-        }
-        if let Some(page) = &options.out
-            && has_etcd
-            && self.name == PODS.name
-        {
-            std::fs::write(page.with_extension("svg"), chart::svg(&title, &bars))
-                .expect("the chart can be written");
         }
         Section::of_rows(title, rows, checks)
     }
 
     async fn measure(&self, kind: Kind, keys: u64, rounds: usize) -> Figures {
-        let mut plan = Plan::new(kind).flag("--quota-backend-bytes=137438953472");
+        let quota = match keys * self.value_bytes as u64 <= COMMON_BYTES_MAX {
+            true => crate::load::QUOTA_FLAG,
+            false => "--quota-backend-bytes=137438953472",
+        };
+        let mut plan = Plan::new(kind).flag(quota);
         if self.is_secured {
             let files = Arc::new(Pki::new());
             let security = Security::by(&files, files.mutual([]), files.client("client"));
             plan = plan.secured(&security.with_users());
         }
         let target = plan.start();
+        let sampler = usage::Sampler::anonymous(target.pid());
         let objects = Objects::new(target.client().await, keys, self.values, self.value_bytes);
         let mut figures = UNMEASURED;
         for ((work, what, _), cost) in WORKS.into_iter().zip(&mut figures.costs) {
@@ -170,7 +168,7 @@ impl DataSet {
             figures.disk_mib = figures.disk_mib.max(usage::disk_mib(target.data_dir()));
             println!("{} {}: {what}: {cost:.2?}", self.name, kind.name());
         }
-        figures.peak_mib = usage::rss_peak_mib(target.pid());
+        figures.peak_mib = sampler.take_peak_mib();
         figures
     }
 }

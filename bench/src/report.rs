@@ -2,12 +2,11 @@
 //! all its details to the terminal.
 
 use crate::budget::{Check, number};
+use crate::tables::{TABLES, Table};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// Marker lines in the Markdown page. The benchmark replaces only the text between them.
-const MARKS: (&str, &str) = ("<!-- bench: begin -->", "<!-- bench: end -->");
 const HEAD: &str = "| section | load | server CPU per operation | throughput | p99 | memory |\n\
                     |---|---|---|---|---|---|\n";
 
@@ -57,7 +56,7 @@ pub struct Row {
     pub throughput: String,
     /// 99th percentile of the latency.
     pub p99: String,
-    /// Resident memory of the server.
+    /// Anonymous memory of the server.
     pub memory: String,
 }
 
@@ -86,14 +85,15 @@ pub fn compare(etcd: f64, ours: f64, unit: &str) -> String {
     format!("{} → {}{unit} ({ratio}x)", number(etcd), number(ours))
 }
 
-/// Writes `rows` into the table in `file`, replacing existing rows that have the same names. `run`
-/// describes the machine and the versions.
+/// Writes `rows` into their tables in `file`, replacing existing rows that have the same names.
+/// `run` describes the machine and the versions.
 ///
 /// # Panics
 /// When the file cannot be written.
 pub fn write(file: &Path, rows: &[Row], run: &str) {
     let page = fs::read_to_string(file).unwrap_or_default();
-    fs::write(file, update_page(&page, rows, run)).expect("--out can be written");
+    let update = |page: String, table| update_page(&page, table, rows, run);
+    fs::write(file, TABLES.iter().fold(page, update)).expect("--out can be written");
 }
 
 /// All rows with the same name, and the run that measured them.
@@ -103,25 +103,25 @@ struct Entry {
     rows: Vec<String>,
 }
 
-fn update_page(page: &str, rows: &[Row], run: &str) -> String {
-    let (before, inside, after) = parts(page);
+/// Replaces only the text between the table's marks.
+fn update_page(page: &str, table: &Table, rows: &[Row], run: &str) -> String {
+    let [begin, end] = ["begin", "end"].map(|mark| format!("<!-- {}: {mark} -->", table.name));
+    let (before, inside, after) = parts(page, &begin, &end);
     let mut entries = parse(inside);
     for entry in &mut entries {
         if rows.iter().any(|row| row.name == entry.name) {
             entry.rows.clear();
         }
     }
-    for row in rows {
+    for row in rows.iter().filter(|row| table.sections.contains(&row.name)) {
         add(&mut entries, row.name, run, row.markdown());
     }
-    let (begin, end) = MARKS;
     format!("{before}{begin}\n{}{end}{after}", render(&entries))
 }
 
-/// Splits the page into the text before, between and after `MARKS`. If the page has no marks, the
+/// Splits the page into the text before, between and after the marks. If the page has no marks, the
 /// table goes at its end.
-fn parts(page: &str) -> (String, &str, &str) {
-    let (begin, end) = MARKS;
+fn parts<'p>(page: &'p str, begin: &str, end: &str) -> (String, &'p str, &'p str) {
     let marked = page.split_once(begin).and_then(|(before, rest)| {
         let (inside, after) = rest.split_once(end)?;
         Some((before.to_owned(), inside, after))
@@ -191,6 +191,11 @@ fn render(entries: &[Entry]) -> String {
 mod tests {
     use super::*;
 
+    const TABLE: Table = Table {
+        name: "bench",
+        sections: &["put", "load", "quota"],
+    };
+
     fn row(name: &'static str, cpu: &str) -> Row {
         Row {
             name,
@@ -202,9 +207,14 @@ mod tests {
     #[test]
     fn a_section_replaces_only_its_own_rows() {
         let old = [row("put", "1"), row("load", "2"), row("load", "3")];
-        let page = update_page("", &old, "Monday");
-        let page = update_page(&page, &[row("quota", "4")], "Tuesday");
-        let page = update_page(&page, &[row("load", "5")], "Tuesday");
+        let page = update_page("", &TABLE, &old, "Monday");
+        let page = update_page(
+            &page,
+            &TABLE,
+            &[row("quota", "4"), row("other", "6")],
+            "Tuesday",
+        );
+        let page = update_page(&page, &TABLE, &[row("load", "5")], "Tuesday");
         let expected = format!(
             "# Benchmarks\n\n<!-- bench: begin -->\n- Monday: `put`\n- Tuesday: `load`, `quota`\n\n{HEAD}\
              | `put` | | 1 | | | |\n| `load` | | 5 | | | |\n| `quota` | | 4 | | | |\n<!-- bench: end -->\n"
@@ -215,7 +225,7 @@ mod tests {
     #[test]
     fn text_around_the_marks_is_kept() {
         let old = "top\n<!-- bench: begin -->\nforeign\n<!-- bench: end -->\n\nbottom\n";
-        let new = update_page(old, &[row("put", "1")], "Monday");
+        let new = update_page(old, &TABLE, &[row("put", "1")], "Monday");
         assert!(new.starts_with("top\n<!-- bench: begin -->\n- Monday: `put`\n\n| section"));
         assert!(new.ends_with("| `put` | | 1 | | | |\n<!-- bench: end -->\n\nbottom\n"));
     }
@@ -225,7 +235,9 @@ mod tests {
     #[test]
     fn docs_page_has_the_generated_format() {
         let page = include_str!("../../docs/reference/benchmarks.md");
-        assert_eq!(update_page(page, &[], "Monday"), page);
+        for table in &TABLES {
+            assert_eq!(update_page(page, table, &[], "Monday"), page);
+        }
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub async fn section(options: &Options) -> Section {
          its own with windows of 64 KiB that reads for {secs} s, stops for {secs} s, and resumes while the puts continue. \
          Latency from the time a put is due to its event at the watchers that read. Each stream was checked to deliver \
          every revision once and in order.\n\n\
-         | phase | p50 ms | p99 ms | p99.9 ms | RSS peak, MiB |\n|---|---:|---:|---:|---:|\n"
+         | phase | p50 ms | p99 ms | p99.9 ms | peak memory, MiB |\n|---|---:|---:|---:|---:|\n"
     );
     let ours = measure(secs, rate).await;
     for (name, phase) in PHASES.iter().zip(ours.phases).skip(1) {
@@ -146,7 +146,7 @@ async fn measure(secs: u64, rate: u64) -> Figures {
     let paced = OpenLoopLoad::start(&target, rate, Calls::Puts(puts())).await;
     let clock = paced.clock();
     assert!(shared.due.set(Box::new(clock)).is_ok(), "it is set once");
-    let sampler = Sampler::start(target.pid());
+    let sampler = Sampler::anonymous(target.pid());
     let mut figures = Figures::default();
     let phase = Duration::from_secs(secs);
     slow.read_for(phase / 2).await;

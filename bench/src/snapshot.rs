@@ -145,8 +145,8 @@ async fn measure(kind: Kind, options: &Options) -> Vec<Sample> {
 
 async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
     tokio::time::sleep(PAUSE).await;
-    let before = usage::rss_mib(target.pid());
-    let sampler = Sampler::start(target.pid());
+    let before = usage::rss_anon_mib(target.pid());
+    let sampler = Sampler::anonymous(target.pid());
     let (begun, endpoint) = (Instant::now(), target.endpoint().to_owned());
     let saved = tokio::task::spawn_blocking(move || save(&endpoint)).await;
     let bytes = saved.expect("the snapshot completes");

@@ -100,8 +100,8 @@ const ROWS: [(&str, ReadValue<Figures>); 20] = [
     ("longest time without an answer to any client, ms", |f| {
         f.gap
     }),
-    ("peak RSS, MiB", |f| f.rss_peak),
-    ("RSS once idle, MiB", |f| f.rss),
+    ("peak memory, MiB", |f| f.rss_peak),
+    ("memory once idle, MiB", |f| f.rss),
     ("data directory once idle, MiB", |f| f.disk),
     ("dbSize, MiB", |f| f.db_size),
     ("page of 500 with exact count, p50, ms", |f| f.page_p50),
@@ -112,7 +112,7 @@ const ROWS: [(&str, ReadValue<Figures>); 20] = [
     ("data directory after both, MiB", |f| f.disk_after),
     ("dbSize after both, MiB", |f| f.db_size_after),
     ("kill -9, then start to healthy, s", |f| f.healthy_secs),
-    ("RSS then, MiB", |f| f.rss_restarted),
+    ("memory then, MiB", |f| f.rss_restarted),
 ];
 
 impl Store {
@@ -184,6 +184,7 @@ impl Store {
 
 async fn measure(kind: Kind, content: Content, keys: u64) -> Figures {
     let mut target = Plan::new(kind).flag(load::QUOTA_FLAG).start();
+    let sampler = usage::Sampler::anonymous(target.pid());
     let prepared = keys.saturating_sub(MEASURED_PUTS_MAX);
     if prepared > 0 {
         load::prepare(&target, content, prepared, prepared).await;
@@ -191,9 +192,9 @@ async fn measure(kind: Kind, content: Content, keys: u64) -> Figures {
     }
     let mut loaded = load::fill(&target, content, prepared..keys).await;
     let mut figures = of_load(&mut loaded);
-    figures.rss_peak = usage::rss_peak_mib(target.pid());
+    figures.rss_peak = sampler.take_peak_mib();
     load::settle(&target).await;
-    figures.rss = usage::rss_mib(target.pid());
+    figures.rss = usage::rss_anon_mib(target.pid());
     figures.disk = usage::disk_mib(target.data_dir());
     let mut client = target.client().await;
     figures.db_size = load::db_size_mib(&mut client).await;
@@ -294,7 +295,7 @@ async fn restart(target: &mut Target, content: Content, keys: u64, figures: &mut
     let mut client = target.client().await;
     page(&mut client, content, keys, 0).await;
     load::settle(target).await;
-    figures.rss_restarted = usage::rss_mib(target.pid());
+    figures.rss_restarted = usage::rss_anon_mib(target.pid());
 }
 
 fn table(etcd: Option<&Figures>, ours: &Figures) -> String {
@@ -322,8 +323,8 @@ fn random_checks(etcd: Option<&Figures>, ours: &Figures) -> Vec<Check> {
     };
     vec![
         most("1 M keys: server CPU per put", |f| f.cpu_us, 0.5),
-        most("1 M keys: RSS after the load", |f| f.rss, 0.5),
-        most("1 M keys: RSS after a restart", |f| f.rss_restarted, 0.5),
+        most("1 M keys: memory after the load", |f| f.rss, 0.5),
+        most("1 M keys: memory after a restart", |f| f.rss_restarted, 0.5),
         most("1 M keys: kill -9 to healthy", |f| f.healthy_secs, 0.3),
         Check::absolute(
             "1 M keys: kill -9 to healthy",
@@ -371,7 +372,7 @@ fn large_checks(_: Option<&Figures>, ours: &Figures) -> Vec<Check> {
             300.0,
         ),
         most(
-            "10 M keys: RSS after a restart",
+            "10 M keys: memory after a restart",
             ours.rss_restarted,
             " MiB",
             300.0,

@@ -85,5 +85,5 @@ pub mod wire;
 pub mod work;
 
 pub use sternpost_harness::{
-    binaries, http, modes, network, port, preload, process, skip, tls, usage, volume, wait,
+    binaries, cgroup, http, modes, network, port, preload, process, skip, tls, usage, volume, wait,
 };

@@ -19,7 +19,7 @@ pub(super) fn section(
          the time a put is due. Medians of {alternations} pairs of windows, one with the operation and one of the same length without it \
          (etcd: one pair, whose second window may be shorter); the worst in brackets. Limits apply to the median of the ratios of the pairs.\n\n\
          | operation | server | window, s | done | p50 ms | p99.9 ms | longest put, ms | p50 without | p99.9 without | longest \
-         without | RSS peak, MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
+         without | peak memory, MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
         options.rate.unwrap_or(RATE)
     );
     for (server, figures) in [("etcd", etcd), ("Sternpost", ours)] {

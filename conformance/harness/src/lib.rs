@@ -13,10 +13,12 @@
 //!   lossy;
 //! * [`volume`]: file systems that fill up, are slow, or lose unsynced writes;
 //! * [`preload`]: libraries for `LD_PRELOAD` that replace calls of the C library;
+//! * [`cgroup`]: limits on memory and CPU time;
 //! * [`modes`]: file permissions of members' data;
 //! * [`usage`]: CPU, memory and disk usage of a process.
 
 pub mod binaries;
+pub mod cgroup;
 pub mod http;
 pub mod modes;
 pub mod network;

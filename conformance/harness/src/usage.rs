@@ -99,15 +99,25 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Starts sampling.
+    /// Starts sampling all resident memory.
     #[must_use]
     pub fn start(pid: u32) -> Self {
+        Self::of(pid, "VmRSS:")
+    }
+
+    /// Starts sampling without mapped files, which the kernel can evict like its page cache.
+    #[must_use]
+    pub fn anonymous(pid: u32) -> Self {
+        Self::of(pid, "RssAnon:")
+    }
+
+    fn of(pid: u32, field: &'static str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let peak_kib = Arc::new(AtomicU64::new(0));
         let (stopped, peak) = (Arc::clone(&stop), Arc::clone(&peak_kib));
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
-                let Some(mib) = memory(pid, "VmRSS:") else {
+                let Some(mib) = memory(pid, field) else {
                     return;
                 };
                 if memory(pid, "RssAnon:").is_some_and(|anonymous| anonymous > MEMORY_MAX_MIB) {

@@ -3,8 +3,9 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use sternpost_conformance::binaries;
+use sternpost_conformance::cgroup::Group;
 use sternpost_conformance::cluster::Cluster;
 use tempfile::TempDir;
 
@@ -23,13 +24,13 @@ exec "$SERVER" "$@"
 /// value must outlive the cluster.
 #[derive(Default)]
 pub struct Limits {
-    groups: Vec<PathBuf>,
+    groups: Vec<Group>,
     launcher: Option<TempDir>,
 }
 
 impl Limits {
-    /// Limits each member from its next start on. Without root and cgroup v1, the members are only
-    /// told their memory limit: cgroup v2 allows no limits below a group that has processes.
+    /// Limits each member from its next start on. Without cgroups, the members are only told their
+    /// memory limit.
     pub fn apply(&mut self, cluster: &mut Cluster) {
         if let Err(error) = self.enforce(cluster) {
             println!("no cgroups, so the kernel enforces no limits: {error}");
@@ -60,29 +61,10 @@ impl Limits {
         Ok(())
     }
 
-    /// Creates a group below that of this process, whose limits therefore still apply.
     fn create(&mut self, controller: &str, file: &str, limit: u64) -> io::Result<PathBuf> {
-        let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let own = groups.lines().find_map(|line| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-            let mut controllers = controllers.split(',');
-            controllers.any(|it| it == controller).then_some(path)
-        });
-        let own = own.ok_or_else(|| io::Error::other(format!("no v1 controller {controller}")))?;
-        let name = format!("sternpost-{}-{}", std::process::id(), self.groups.len());
-        let mount = Path::new("/sys/fs/cgroup").join(controller);
-        let group = mount.join(own).join(name);
-        fs::create_dir(&group)?;
-        self.groups.push(group.clone());
-        fs::write(group.join(file), limit.to_string())?;
-        Ok(group)
-    }
-}
-
-impl Drop for Limits {
-    fn drop(&mut self) {
-        for group in &self.groups {
-            let _ = fs::remove_dir(group);
-        }
+        let group = Group::create(controller, file, limit)?;
+        let path = group.path().to_owned();
+        self.groups.push(group);
+        Ok(path)
     }
 }

@@ -38,7 +38,10 @@ fn pages() -> impl Iterator<Item = PathBuf> {
 fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut in_block = false;
     (1..).zip(text.lines()).filter(move |(_, line)| {
-        let is_fence = line.trim_start().starts_with("```") || line.starts_with("<!-- bench:");
+        let is_fence = line.trim_start().starts_with("```")
+            || ["<!-- main:", "<!-- large:"]
+                .iter()
+                .any(|mark| line.starts_with(mark));
         in_block ^= is_fence;
         !in_block && !is_fence
     })

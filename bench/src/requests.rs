@@ -1,0 +1,105 @@
+//! The requests that several sections send.
+
+use bytes::Bytes;
+use futures_util::stream;
+use sternpost_conformance::client::Client;
+use sternpost_proto::etcdserverpb::{
+    self as pb,
+    compare::{CompareTarget, TargetUnion},
+    request_op::Request,
+    watch_request::RequestUnion,
+};
+use tokio::sync::mpsc;
+use tonic::Streaming;
+
+/// A put without a lease.
+pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> pb::PutRequest {
+    pb::PutRequest {
+        key: key.into(),
+        value: value.into(),
+        ..Default::default()
+    }
+}
+
+/// A linearizable get.
+pub fn get(key: impl Into<Bytes>) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key.into(),
+        ..Default::default()
+    }
+}
+
+/// A list of all keys below a prefix that ends with a slash.
+pub fn list(prefix: &str) -> pb::RangeRequest {
+    pb::RangeRequest {
+        range_end: format!("{}0", prefix.trim_end_matches('/')).into(),
+        ..get(prefix.to_owned())
+    }
+}
+
+/// Wraps the operations of a transaction.
+pub fn operations(all: impl IntoIterator<Item = Request>) -> Vec<pb::RequestOp> {
+    let wrap = |request| pb::RequestOp {
+        request: Some(request),
+    };
+    all.into_iter().map(wrap).collect()
+}
+
+/// Whether a key was last written at `revision`; with 0, whether it is missing.
+pub fn is_at(key: Bytes, revision: i64) -> pb::Compare {
+    pb::Compare {
+        key,
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Default::default()
+    }
+}
+
+/// An open watch stream.
+pub struct WatchStream {
+    requests: mpsc::UnboundedSender<RequestUnion>,
+    responses: Streaming<pb::WatchResponse>,
+}
+
+impl WatchStream {
+    /// Opens a stream with a first watch.
+    pub async fn open(client: &Client, keys: pb::RangeRequest) -> Self {
+        let (requests, mut sent) = mpsc::unbounded_channel();
+        requests.send(create(keys)).expect("the channel is open");
+        let sent = stream::poll_fn(move |cx| {
+            let wrap = |request| pb::WatchRequest {
+                request_union: Some(request),
+            };
+            sent.poll_recv(cx).map(|request| request.map(wrap))
+        });
+        let responses = client.watch.clone().watch(sent).await;
+        let responses = responses.expect("the stream opens").into_inner();
+        let mut stream = Self {
+            requests,
+            responses,
+        };
+        assert!(stream.next().await.created);
+        stream
+    }
+
+    /// Sends a request.
+    pub fn send(&self, request: RequestUnion) {
+        self.requests.send(request).expect("the stream is open");
+    }
+
+    /// Waits for the next response.
+    pub async fn next(&mut self) -> pb::WatchResponse {
+        let response = self.responses.message().await;
+        response.expect("the stream works").expect("it is open")
+    }
+}
+
+/// Creates a watch on the keys of a range, from its revision on.
+pub fn create(keys: pb::RangeRequest) -> RequestUnion {
+    RequestUnion::CreateRequest(pb::WatchCreateRequest {
+        key: keys.key,
+        range_end: keys.range_end,
+        start_revision: keys.revision,
+        ..Default::default()
+    })
+}
