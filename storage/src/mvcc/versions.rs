@@ -143,8 +143,11 @@ pub(crate) fn first_change(
     Ok(first)
 }
 
-/// The first key of a span, and the key after its last. `None` if the span is empty.
-fn bounds(span: KeySpan<'_>) -> Option<(&[u8], Option<Cow<'_, [u8]>>)> {
+/// The first key of a span, and the key after its last.
+type Bounds<'k> = (&'k [u8], Option<Cow<'k, [u8]>>);
+
+/// Returns `None` if the span is empty.
+fn bounds(span: KeySpan<'_>) -> Option<Bounds<'_>> {
     match span {
         _ if span.is_empty() => None,
         KeySpan::One(key) => Some((key, Some([key, &[0]].concat().into()))),
