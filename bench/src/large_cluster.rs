@@ -38,6 +38,7 @@ pub struct Size {
     /// interval earlier. At the first compaction, that revision is from the start of the window, so
     /// only the second compaction removes a full interval of history.
     window_secs: u64,
+    quota_flag: &'static str,
 }
 
 /// A cluster of 20 GB, and one that etcd survives on two cores.
@@ -47,12 +48,14 @@ pub const SIZES: [Size; 2] = [
         objects: 5_500_000,
         rate: 2000,
         window_secs: 660,
+        quota_flag: LARGE_QUOTA_FLAG,
     },
     Size {
         name: "medium-cluster",
         objects: 1_100_000,
         rate: 500,
         window_secs: 220,
+        quota_flag: crate::load::QUOTA_FLAG,
     },
 ];
 
@@ -149,11 +152,9 @@ pub async fn section(size: Size, options: &Options) -> Section {
 }
 
 async fn measure(kind: Kind, size: Size) -> Figures {
-    let quota = match size.name == SIZES[0].name {
-        true => LARGE_QUOTA_FLAG,
-        false => crate::load::QUOTA_FLAG,
-    };
-    let plan = Plan::new(kind).flag(quota).start_limit(START_LIMIT);
+    let plan = Plan::new(kind)
+        .flag(size.quota_flag)
+        .start_limit(START_LIMIT);
     let mut target = plan.start();
     let begun = Instant::now();
     let mut figures = Figures {

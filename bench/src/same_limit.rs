@@ -16,7 +16,7 @@ const LIMIT_MIB: u64 = 512;
 const KEYS: u64 = 230_000;
 const VALUE_BYTES: usize = 4 << 10;
 const WORKS: [(&[Work], &str); 3] = [
-    (&[Work::Load, Work::Update], "write 1.4 GB"),
+    (&[Work::Load, Work::Update], "load and updates"),
     (&[Work::Get], "gets"),
     (&[Work::Pages(500, 0)], "pages of 500"),
 ];
@@ -34,7 +34,7 @@ pub async fn section(options: &Options) -> Section {
             "; etcd has failed"
         };
         let what = format!(
-            "In {LIMIT_MIB} MiB with the page cache: {}{failure}",
+            "{keys} keys of 4 KiB in {LIMIT_MIB} MiB, page cache included: {}{failure}",
             WORKS[nth].1
         );
         own.row(
