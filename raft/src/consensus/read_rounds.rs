@@ -195,7 +195,7 @@ impl ReadRounds {
         };
         // Before the startup check, the vote may be that of a stale copy.
         let vote = match self.permit.is_granted() {
-            true => current_vote(&self.raft).await,
+            true => current_vote(&self.raft).await.ok(),
             false => None,
         };
         let vote = vote.as_ref().map(vote_to_message);

@@ -11,7 +11,7 @@ use super::{
     permit::ConsensusPermit,
     propose::{ProposalContext, Proposals},
     reach::reachable,
-    read_index::{position_confirmed_by, read_position},
+    read_index::{current_vote, position_confirmed_by, read_position},
     takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError, Transport},
 };
@@ -88,8 +88,7 @@ impl EndpointParts {
     /// The vote of the leader of the term before `term`, if this member follows that leader or is
     /// it. Only that leader can have asked a candidate to take over in `term`.
     async fn leader_before(&self, term: u64) -> Result<Option<Vote>, PeerError> {
-        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-        let own = own.map_err(fatal)?;
+        let own = current_vote(&self.raft).await.map_err(fatal)?;
         let precedes = own.leader_id.term.checked_add(1) == Some(term);
         Ok((own.committed && precedes).then_some(own))
     }

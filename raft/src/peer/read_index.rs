@@ -7,7 +7,7 @@ use crate::{
 };
 use openraft::{
     ReadPolicy, ServerState,
-    errors::{LinearizableReadError, RaftError},
+    errors::{Fatal, LinearizableReadError, RaftError},
 };
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ pub(crate) async fn read_position(raft: &Raft) -> Result<Option<LogId>, ReadInde
 }
 
 /// This member's vote, with every change before this call. openraft's metrics may lag behind.
-pub(crate) async fn current_vote(raft: &Raft) -> Option<Vote> {
-    raft.with_raft_state(|state| *state.vote_ref()).await.ok()
+pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>> {
+    raft.with_raft_state(|state| *state.vote_ref()).await
 }
 
 /// Returns the read index if this member leads, and is a quorum together with `follower`, which had
