@@ -140,8 +140,8 @@ async fn a_leader_is_elected_although_connecting_takes_longer_than_a_vote() {
 }
 
 /// Cuts the leader off, and returns whether it gives a follower a read index. The follower's term is
-/// `ahead` of the leader's.
-async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64) -> bool {
+/// `ahead` of the leader's. `non_voter` replaces the follower's ID.
+async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64, non_voter: Option<u64>) -> bool {
     let leader = with_timeout(cluster.leader()).await;
     let node = cluster.node(leader);
     let _ = with_timeout(node.propose(put(leader, "key", "v"))).await;
@@ -151,7 +151,8 @@ async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64) -> bool {
         committed: true,
     });
     cluster.links.isolate(leader);
-    let caller = Caller::new(CLUSTER, cluster.follower(leader), leader);
+    let follower = non_voter.unwrap_or(cluster.follower(leader));
+    let caller = Caller::new(CLUSTER, follower, leader);
     let answer = node
         .endpoint()
         .read_index(&caller, pb::ReadIndexRequest { vote });
@@ -164,11 +165,12 @@ async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64) -> bool {
 async fn a_follower_confirms_the_leader_only_in_its_term_and_as_part_of_a_quorum() {
     let mut cluster = with_timeout(Cluster::start(3)).await;
     // On a busy machine, the leader may change during an attempt.
-    with_timeout(async { while !answers_without_heartbeats(&cluster, 0).await {} }).await;
-    assert!(!answers_without_heartbeats(&cluster, 1000).await);
+    with_timeout(async { while !answers_without_heartbeats(&cluster, 0, None).await {} }).await;
+    assert!(!answers_without_heartbeats(&cluster, 1000, None).await);
+    assert!(!answers_without_heartbeats(&cluster, 0, Some(9)).await);
     cluster.stop_all().await;
 
     let mut cluster = with_timeout(Cluster::start(4)).await;
-    assert!(!answers_without_heartbeats(&cluster, 0).await);
+    assert!(!answers_without_heartbeats(&cluster, 0, None).await);
     cluster.stop_all().await;
 }
