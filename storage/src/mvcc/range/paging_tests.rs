@@ -83,7 +83,7 @@ fn the_head_of_a_queue_is_read_without_passing_its_deleted_keys() {
         store.put(&key(number + 3), "");
         store.delete(&key(number), "");
         let bounded = store.view().with_budget(ReadBudget {
-            rows: u64::MAX,
+            rows: 64,
             bytes: u64::MAX,
         });
         let head = bounded.range(&page("k", 1, 0)).unwrap();
