@@ -5,6 +5,7 @@ use crate::budget::{Check, Limit, number};
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
+use crate::requests::{list, put};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use std::fmt::Write as _;
@@ -115,24 +116,14 @@ fn value(bytes: usize) -> Bytes {
     .into()
 }
 
-fn put(key: String, value: &Bytes) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.into(),
-        value: value.clone(),
-        ..Default::default()
-    }
-}
-
 fn pod(number: u64) -> String {
     format!("/registry/pods/{:05}", number % PODS)
 }
 
 fn pods(limit: i64) -> pb::RangeRequest {
     pb::RangeRequest {
-        key: "/registry/pods/".into(),
-        range_end: "/registry/pods0".into(),
         limit,
-        ..Default::default()
+        ..list("/registry/pods/")
     }
 }
 
@@ -144,7 +135,7 @@ async fn filled(kind: Kind) -> Cluster {
             client
                 .kv
                 .clone()
-                .put(put(pod(number), &value))
+                .put(put(pod(number), value.clone()))
                 .await
                 .expect("a put is answered");
         }
@@ -184,7 +175,7 @@ async fn measure(
             repeat(
                 clients[nth % clients.len()].clone(),
                 work,
-                put(format!("/flood/{nth}"), &value),
+                put(format!("/flood/{nth}"), value.clone()),
                 &counted,
             )
         });
@@ -202,7 +193,7 @@ async fn measure(
 async fn calm_p99(kind: Kind, client: Client, window: Duration) -> f64 {
     let value = value(1024);
     let calls = [
-        Calls::Puts(Arc::new(move |number| put(pod(number), &value))),
+        Calls::Puts(Arc::new(move |number| put(pod(number), value.clone()))),
         Calls::Ranges(Arc::new(|_| pods(10)), PODS as i64),
     ];
     let [puts, lists] =
