@@ -72,6 +72,9 @@ lists() {
         ctl get '' --prefix "--rev=$revision" --keys-only
         ctl get '' --prefix "--rev=$revision"
     done
+    # After a deletion, old lists take another path.
+    ctl del key
+    ctl get '' --prefix --rev=90000
 }
 
 housekeeping() {

@@ -84,7 +84,9 @@ impl StateMachine {
 
     /// Opens a store on any engine.
     pub(crate) fn on(backend: Arc<dyn Backend>) -> Result<Self, Fault> {
-        let writer = Writer::open(backend.clone())?;
+        let mut writer = Writer::open(backend.clone())?;
+        // Not for an import, whose rows can be ahead of its stored revision.
+        writer.counts.loaded_at(writer.state.revision);
         let live_views = Arc::new(AtomicU64::new(0));
         let view = Arc::new(ReadView::of(&writer, &live_views));
         let shared = Arc::new(PublishedState::new(backend, view, live_views));

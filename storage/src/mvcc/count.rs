@@ -9,7 +9,8 @@
 //! the writer, which copies a part of the table before changing it. The blocks are stored with the
 //! data, so the table is never rebuilt.
 //!
-//! Scans skip empty blocks and gaps, because RocksDB can be slow to iterate over deleted keys.
+//! Scans skip empty blocks and gaps, because RocksDB can be slow to iterate over deleted keys. Reads
+//! at an old revision search for deleted keys only if a block has lost a key since then.
 //!
 //! The boundaries of the blocks depend on how entries were batched. They may
 //! differ between members, so no hash or digest covers them.
@@ -55,6 +56,8 @@ pub(crate) struct CountTable {
     runs: Arc<Vec<Arc<Run>>>,
     total: u64,
     gaps: Gaps,
+    /// The blocks know the deletions after this revision. They aren't stored.
+    loaded_at: i64,
 }
 
 #[derive(Clone, Debug)]
@@ -72,6 +75,8 @@ struct Block {
     /// The number of keys deleted since the table was loaded. Scans must skip them until RocksDB has
     /// compacted them. A wrong value can slow down a read, but never causes a wrong count.
     deleted: u64,
+    /// No key was deleted after this revision and after `loaded_at`.
+    last_deletion: i64,
 }
 
 impl Block {
@@ -80,6 +85,7 @@ impl Block {
             first,
             keys,
             deleted: 0,
+            last_deletion: 0,
         }
     }
 
@@ -128,6 +134,7 @@ impl CountTable {
             runs: Arc::new(runs),
             total,
             gaps: Gaps::default(),
+            loaded_at: i64::MAX,
         }
     }
 
@@ -200,6 +207,19 @@ impl CountTable {
             None => self.after(low),
         };
         self.block(low).keys + beyond
+    }
+
+    /// Returns false only if no key in `[from, until)` was deleted after `revision`.
+    pub(crate) fn may_have_lost_keys(
+        &self,
+        from: &[u8],
+        until: Option<&[u8]>,
+        revision: i64,
+    ) -> bool {
+        let end = until.and_then(|until| self.next(self.locate(until)));
+        let mut blocks = std::iter::successors(Some(self.locate(from)), |&at| self.next(at))
+            .take_while(|&at| Some(at) != end);
+        revision < self.loaded_at || blocks.any(|at| self.block(at).last_deletion > revision)
     }
 
     /// Returns the first key of the block after the one that contains `key`.

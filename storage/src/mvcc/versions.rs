@@ -38,8 +38,49 @@ pub(crate) fn walk(
         return Ok(());
     };
     let until = until.as_deref();
-    let mut currents = CurrentScan::new(read, counts, from, until)?;
-    let mut versions = VersionScan::new(read, from, until)?;
+    let currents = CurrentScan::new(read, counts, from, until)?;
+    let versions = VersionScan::new(read, from, until)?;
+    match counts.is_none_or(|counts| counts.may_have_lost_keys(from, until, revision)) {
+        true => walk_all_keys(read, currents, versions, revision, values, visit),
+        false => walk_live_keys(read, currents, versions, revision, values, visit),
+    }
+}
+
+/// For a span that has lost no key since `revision`. This takes one search in `ver` for each changed
+/// key, and none to find the next key.
+fn walk_live_keys(
+    read: &dyn Read,
+    mut currents: CurrentScan<'_>,
+    mut versions: VersionScan<'_>,
+    revision: i64,
+    values: Values,
+    visit: &mut Visit<'_>,
+) -> Result<(), Fault> {
+    while let Some((key, row)) = currents.item() {
+        let (header, _) = rows::decode_current(key, row)?;
+        let flow = if current::visible(header.modified, revision) {
+            current::visit_row(read, key, row, values, visit)?
+        } else {
+            versions.select(key);
+            visit_old(read, &mut versions, revision, values, visit)?
+        };
+        if flow.is_break() {
+            break;
+        }
+        currents.advance()?;
+    }
+    Ok(())
+}
+
+/// Merges the keys of `cur` with those of `ver`, which include the deleted ones.
+fn walk_all_keys(
+    read: &dyn Read,
+    mut currents: CurrentScan<'_>,
+    mut versions: VersionScan<'_>,
+    revision: i64,
+    values: Values,
+    visit: &mut Visit<'_>,
+) -> Result<(), Fault> {
     loop {
         let order = match (currents.item(), versions.key()) {
             (None, None) => return Ok(()),
@@ -62,9 +103,7 @@ pub(crate) fn walk(
             currents.advance()?;
         }
         if order != Ordering::Less {
-            if let Some((modified, row)) = versions.find(revision)?
-                && visit_old(read, versions.user_key(), modified, row, values, visit)?.is_break()
-            {
+            if visit_old(read, &mut versions, revision, values, visit)?.is_break() {
                 return Ok(());
             }
             versions.next_key()?;
@@ -72,21 +111,25 @@ pub(crate) fn walk(
     }
 }
 
+/// Visits the current key of `versions`, if it existed at `revision`.
 fn visit_old(
     read: &dyn Read,
-    key: &[u8],
-    modified: Revision,
-    row: VerRow,
+    versions: &mut VersionScan<'_>,
+    revision: i64,
     values: Values,
     visit: &mut Visit<'_>,
 ) -> Result<ControlFlow<()>, Fault> {
-    let VerRow::Live {
-        create_revision,
-        version,
-    } = row
+    let Some((
+        modified,
+        VerRow::Live {
+            create_revision,
+            version,
+        },
+    )) = versions.find(revision)?
     else {
         return Ok(ControlFlow::Continue(()));
     };
+    let key = versions.user_key.as_slice();
     let mut header = Header {
         create_revision,
         modified,
@@ -210,8 +253,11 @@ impl<'a> VersionScan<'a> {
         (!self.at_end).then_some(self.user_key.as_slice())
     }
 
-    fn user_key(&self) -> &[u8] {
-        &self.user_key
+    /// Makes a later key the current one. It need not have any rows.
+    fn select(&mut self, key: &[u8]) {
+        key.clone_into(&mut self.user_key);
+        self.prefix.clear();
+        rows::put_ver_prefix(&mut self.prefix, key);
     }
 
     /// The current row, if it still belongs to the current key.
@@ -239,23 +285,98 @@ impl<'a> VersionScan<'a> {
         self.load()
     }
 
-    /// Moves past the current key's versions after `revision`. The newest comes first.
+    /// Moves past all earlier keys, and the current key's versions after `revision`. The newest comes
+    /// first.
     fn pass_newer(&mut self, revision: i64) -> Result<(), Fault> {
         let kind = usize::from(revision == 0);
         let mut steps_left = match std::mem::take(&mut self.was_far[kind]) {
             true => 1,
             false => STEPS_MAX,
         };
-        while self.row()?.is_some_and(|(it, _)| it.main > revision) {
+        self.seek.clear();
+        rows::put_ver_seek(&mut self.seek, &self.user_key, revision);
+        while self
+            .scan
+            .item()
+            .is_some_and(|(key, _)| key < &self.seek[..])
+        {
             if steps_left == 0 {
                 self.was_far[kind] = true;
-                self.seek.clear();
-                rows::put_ver_seek(&mut self.seek, &self.user_key, revision);
                 return self.scan.seek(&self.seek);
             }
             steps_left -= 1;
             self.scan.advance()?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        fixture::Store,
+        mvcc::{metered::Metered, source::Source},
+    };
+
+    fn key(number: usize) -> String {
+        format!("k{number:04}")
+    }
+
+    fn put_all(store: &mut Store, numbers: std::ops::Range<usize>) -> i64 {
+        let revisions = numbers.map(|number| store.put(&key(number), ""));
+        revisions.max().unwrap()
+    }
+
+    /// Returns how many keys from `k` on existed at `revision`, and the rows read from `ver`.
+    fn keys_and_rows(store: &Store, revision: i64) -> (u64, u64) {
+        let view = store.view();
+        let read = &Metered::new(view.snapshot());
+        let source = Source {
+            read,
+            ..view.source()
+        };
+        let mut keys = 0;
+        let span = KeySpan::new(b"k", b"l");
+        let walked = source.walk(span, revision, Values::Skip, &mut |_| {
+            keys += 1;
+            Ok(ControlFlow::Continue(()))
+        });
+        walked.unwrap();
+        (keys, read.reads(Family::Ver).rows)
+    }
+
+    #[test]
+    fn a_span_without_deletions_takes_one_search_for_each_key() {
+        let mut store = Store::memory();
+        (0..1000).for_each(|number| _ = store.put(&format!("a{number:04}"), ""));
+        let rounds: Vec<i64> = (0..40).map(|_| put_all(&mut store, 0..100)).collect();
+        store.delete("a0000", "");
+        let (keys, rows) = keys_and_rows(&store, rounds[20]);
+        // A search is one step and one seek.
+        assert!(keys == 100 && rows < 220, "{keys} keys, {rows} rows");
+    }
+
+    #[test]
+    fn a_deleted_key_is_found_after_splits_merges_and_a_restart() {
+        let mut store = Store::rocks();
+        store.put("k9999", "");
+        let revision = store.put("k5000", "");
+        store.delete("k9999", "");
+        let found = |store: &Store| store.list("k9", "l", revision).len();
+        assert_eq!(found(&store), 1);
+        put_all(&mut store, 0..1500);
+        assert_eq!(found(&store), 1, "split");
+        store.machine.flusher().flush().unwrap();
+        assert_eq!(found(&store.crash()), 1, "restarted");
+
+        let mut store = Store::memory();
+        let revision = put_all(&mut store, 0..600);
+        // Few keys are left in the last block, so the first takes it over.
+        store.delete(&key(10), &key(250));
+        let later = store.put("other", "");
+        store.delete(&key(260), &key(598));
+        assert_eq!(keys_and_rows(&store, revision).0, 600);
+        assert_eq!(keys_and_rows(&store, later).0, 360);
     }
 }

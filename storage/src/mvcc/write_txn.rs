@@ -277,7 +277,7 @@ impl<'w> WriteTxn<'w> {
         };
         // After the tombstone, so that the rows of a deleted range are already in key order.
         self.supersede(key, old);
-        self.writer.counts.deleted(key)
+        self.writer.counts.deleted(key, revision.main)
     }
 
     fn next_revision(&self) -> Revision {

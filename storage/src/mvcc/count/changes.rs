@@ -34,6 +34,12 @@ impl Counts {
         }
     }
 
+    /// Declares that the stored table includes no deletion after `revision`. Without this call, every
+    /// span may have lost keys.
+    pub(crate) fn loaded_at(&mut self, revision: i64) {
+        self.table.loaded_at = revision;
+    }
+
     /// The current table.
     pub(crate) fn table(&self) -> &CountTable {
         &self.table
@@ -50,7 +56,7 @@ impl Counts {
 
     /// Subtracts a deleted key from its block's count. That count must include the key, because the
     /// key was read from the state that this table describes.
-    pub(crate) fn deleted(&mut self, key: &[u8]) -> Result<(), Fault> {
+    pub(crate) fn deleted(&mut self, key: &[u8], revision: i64) -> Result<(), Fault> {
         let block = self.touch(key);
         let (Some(keys), Some(run)) = (block.0.keys.checked_sub(1), block.1.checked_sub(1)) else {
             return Err(corrupt(
@@ -60,6 +66,7 @@ impl Counts {
             ));
         };
         block.0.deleted += 1;
+        block.0.last_deletion = revision;
         block.0.keys = keys;
         *block.1 = run;
         self.table.total -= 1;
@@ -149,7 +156,10 @@ impl Counts {
                         true => block.first.clone(),
                         false => Bytes::copy_from_slice(key),
                     };
-                    blocks.push(Block::new(first, 1));
+                    blocks.push(Block {
+                        last_deletion: block.last_deletion,
+                        ..Block::new(first, 1)
+                    });
                 }
             }
             walked += 1;
@@ -196,6 +206,7 @@ impl Counts {
         let block = &mut run.blocks[kept.block];
         block.keys += removed.keys;
         block.deleted += removed.deleted;
+        block.last_deletion = block.last_deletion.max(removed.last_deletion);
         self.changed.remove(&removed.first);
         self.changed.insert(block.first.clone());
         overlay

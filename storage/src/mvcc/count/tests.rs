@@ -37,7 +37,7 @@ impl Fixture {
     fn delete(&mut self, key: &[u8]) {
         if self.keys.remove(key) {
             self.overlay.delete_current(&Bytes::copy_from_slice(key));
-            self.counts.deleted(key).unwrap();
+            self.counts.deleted(key, 2).unwrap();
         }
     }
 
@@ -330,7 +330,7 @@ fn a_damaged_count_table_is_rejected() {
     backend.write(&batch).unwrap();
     assert!(CountTable::load(&backend).is_err(), "impossible count");
     assert!(
-        Counts::default().deleted(b"x").is_err(),
+        Counts::default().deleted(b"x", 2).is_err(),
         "a key that was never counted"
     );
 }
