@@ -45,8 +45,8 @@ const BLOCK_DELETED_MAX: u64 = 2048;
 /// The maximum number of blocks in a run, which is a group of consecutive
 /// blocks. Counting first adds up the totals of whole runs. Changing a block copies only its run.
 const RUN_BLOCKS_MAX: usize = 64;
-/// Before a scan starts, at most this many blocks are searched for the next empty block. The limit
-/// keeps this search from slowing down range requests that return few keys.
+/// Before a scan starts, at most this many blocks are searched for an empty one or a deletion. The
+/// limit keeps this search from slowing down range requests that return few keys.
 const LOOKAHEAD_BLOCKS_MAX: usize = 256;
 
 /// The table of all blocks, immutable once published.
@@ -218,8 +218,12 @@ impl CountTable {
     ) -> bool {
         let end = until.and_then(|until| self.next(self.locate(until)));
         let mut blocks = std::iter::successors(Some(self.locate(from)), |&at| self.next(at))
-            .take_while(|&at| Some(at) != end);
-        revision < self.loaded_at || blocks.any(|at| self.block(at).last_deletion > revision)
+            .take_while(|&at| Some(at) != end)
+            .enumerate();
+        revision < self.loaded_at
+            || blocks.any(|(searched, at)| {
+                searched == LOOKAHEAD_BLOCKS_MAX || self.block(at).last_deletion > revision
+            })
     }
 
     /// Returns the first key of the block after the one that contains `key`.
