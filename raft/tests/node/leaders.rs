@@ -2,6 +2,7 @@
 //! renewals) stay valid.
 
 use crate::harness::{CLUSTER, Cluster, ELECTION, grant, put, value_of};
+use crate::nodes::until;
 use std::time::Duration;
 use sternpost_proto::internal as pb;
 use sternpost_raft::{MembershipChange, ProposeError, peer::Caller};
@@ -139,19 +140,43 @@ async fn a_leader_is_elected_although_connecting_takes_longer_than_a_vote() {
     cluster.stop_all().await;
 }
 
-/// Cuts the leader off, and returns whether it gives a follower a read index. The follower's term is
-/// `ahead` of the leader's. `non_voter` replaces the follower's ID.
-async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64, non_voter: Option<u64>) -> bool {
+/// The circumstances of a follower's request for a read index.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Asked {
+    Normally,
+    InLaterTerm,
+    ByNonVoter,
+    DuringMembershipChange,
+}
+
+/// Cuts the leader off, and returns whether it gives a follower a read index.
+async fn answers_without_heartbeats(cluster: &Cluster, asked: Asked) -> bool {
     let leader = with_timeout(cluster.leader()).await;
     let node = cluster.node(leader);
     let _ = with_timeout(node.propose(put(leader, "key", "v"))).await;
     let vote = Some(pb::Vote {
-        term: node.term() + ahead,
+        term: node.term() + if asked == Asked::InLaterTerm { 1000 } else { 0 },
         node_id: leader,
         committed: true,
     });
     cluster.links.isolate(leader);
-    let follower = non_voter.unwrap_or(cluster.follower(leader));
+    if asked == Asked::DuringMembershipChange {
+        let end = node.log_range().end;
+        let learner = MembershipChange::Add {
+            id: 9,
+            peer_urls: vec!["http://127.0.0.1:9".to_owned()],
+            learners_max: Some(1),
+        };
+        // The entry can't commit. The change only ends if the member has stopped leading.
+        tokio::select! {
+            _ = node.change_membership(learner) => {}
+            () = until(|| node.log_range().end > end) => {}
+        }
+    }
+    let follower = match asked {
+        Asked::ByNonVoter => 9,
+        _ => cluster.follower(leader),
+    };
     let caller = Caller::new(CLUSTER, follower, leader);
     let answer = node
         .endpoint()
@@ -165,12 +190,21 @@ async fn answers_without_heartbeats(cluster: &Cluster, ahead: u64, non_voter: Op
 async fn a_follower_confirms_the_leader_only_in_its_term_and_as_part_of_a_quorum() {
     let mut cluster = with_timeout(Cluster::start(3)).await;
     // On a busy machine, the leader may change during an attempt.
-    with_timeout(async { while !answers_without_heartbeats(&cluster, 0, None).await {} }).await;
-    assert!(!answers_without_heartbeats(&cluster, 1000, None).await);
-    assert!(!answers_without_heartbeats(&cluster, 0, Some(9)).await);
+    with_timeout(async { while !answers_without_heartbeats(&cluster, Asked::Normally).await {} })
+        .await;
+    for asked in [
+        Asked::DuringMembershipChange,
+        Asked::InLaterTerm,
+        Asked::ByNonVoter,
+    ] {
+        assert!(
+            !answers_without_heartbeats(&cluster, asked).await,
+            "{asked:?}"
+        );
+    }
     cluster.stop_all().await;
 
     let mut cluster = with_timeout(Cluster::start(4)).await;
-    assert!(!answers_without_heartbeats(&cluster, 0, None).await);
+    assert!(!answers_without_heartbeats(&cluster, Asked::Normally).await);
     cluster.stop_all().await;
 }
