@@ -5,6 +5,7 @@
 use crate::{
     chance::Chance,
     forgetful::FaultyFiles,
+    invariants::committed::membership_of,
     net::{Net, Wire},
     plan::{self, Plan},
 };
@@ -300,6 +301,16 @@ impl Member {
     /// Whether another member has reported that this one is removed.
     pub fn knows_of_removal(&self) -> bool {
         self.faults.removed.load(Ordering::Relaxed)
+    }
+
+    /// Whether the running member's log has a membership change at or after this index.
+    pub fn has_change_from(&self, index: u64) -> bool {
+        self.process.as_ref().is_some_and(|process| {
+            let log = process.log.log();
+            let (first, end) = (log.range().start.max(index), log.range().end);
+            let entries = entries(log, first.min(end)..end);
+            entries.iter().any(|entry| membership_of(entry).is_some())
+        })
     }
 
     /// Whether the member's disk holds this entry durably, as far as that is known.

@@ -59,7 +59,11 @@ impl World {
                     .eq(voters.iter().map(|id| (*id, true)))
             })
         };
+        // In a mixed cluster, an uncommitted removal still lists the member as a voter.
+        let uncommitted = self.committed.entries().len() as u64;
+        let mut members = self.members.values();
         if voters.len() < 3
+            || members.any(|member| member.has_change_from(uncommitted))
             || self.now < self.changed_at + CHANGE_COOLDOWN
             || !voters.iter().all(agrees)
         {
