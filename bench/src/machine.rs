@@ -14,14 +14,14 @@ pub fn describe() -> String {
         Some(kib / f64::from(1 << 20))
     });
     format!(
-        "{}, {cores} cores ({}), {:.0} GiB memory, data on {}, Linux {}, Sternpost {}{} ({} build), etcd {}",
+        "{}, {cores} cores ({}), {:.0} GiB memory, data on {}, Linux {}, Sternpost {} at {} ({} build), etcd {}",
         output("date", &["-u", "+%Y-%m-%d"]),
         field("/proc/cpuinfo", "model name").unwrap_or_default(),
         memory.unwrap_or_default(),
         file_system(&std::env::temp_dir()),
         output("uname", &["-r"]),
         version(&binaries::sternpost(), "Sternpost Version:"),
-        commit(),
+        version(&binaries::sternpost(), "Git SHA:"),
         profile(&binaries::sternpost()),
         [
             version(&binaries::etcd(), "etcd Version:"),
@@ -29,13 +29,6 @@ pub fn describe() -> String {
         ]
         .join(" with ")
     )
-}
-
-fn commit() -> String {
-    match output("git", &["rev-parse", "--short", "HEAD"]) {
-        hash if hash.is_empty() => hash,
-        hash => format!(" at {hash}"),
-    }
 }
 
 /// Derives the cargo profile of a binary from the name of its directory. Cargo names the directory
