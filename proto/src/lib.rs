@@ -49,7 +49,8 @@ mod nested;
 mod routes;
 
 pub use nested::{
-    TXN_DEPTH_MAX, decode_command, decode_txn, encode_answer, encode_command, every_operation,
+    TXN_DEPTH_MAX, decode_command, decode_txn, decoded_bytes, encode_answer, encode_command,
+    every_operation,
 };
 pub use routes::ROUTES;
 

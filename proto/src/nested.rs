@@ -44,6 +44,15 @@ pub fn every_operation(txn: &TxnRequest) -> impl Iterator<Item = &Request> {
     })
 }
 
+/// The memory of a decoded transaction without its keys and values. With short keys, this is more
+/// than ten times the encoded size.
+pub fn decoded_bytes(txn: &TxnRequest) -> usize {
+    let nested = txn.operations().filter_map(|it| TxnRequest::nested(it.1));
+    txn.compare.capacity() * size_of::<Compare>()
+        + (txn.success.capacity() + txn.failure.capacity()) * size_of::<RequestOp>()
+        + nested.map(decoded_bytes).sum::<usize>()
+}
+
 /// Returns the same bytes as [`Message::encode_to_vec`], in linear time.
 pub fn encode_command(command: &Command) -> Vec<u8> {
     let Some(Verb::Txn(txn)) = &command.verb else {

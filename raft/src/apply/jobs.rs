@@ -52,7 +52,6 @@ const VALUES_INLINE_MAX: usize = 16;
 /// Committed entries to apply. The local log holds all of them durably.
 pub(crate) struct Chunk {
     pub(crate) entries: Vec<Entry>,
-    pub(crate) bytes: usize,
     pub(crate) done: oneshot::Sender<()>,
 }
 
@@ -212,14 +211,10 @@ impl ApplyLoop {
     fn take(&mut self, job: Job) -> bool {
         let mut worker = self.worker.lock();
         match job {
-            Job::Chunk(Chunk {
-                entries,
-                bytes,
-                done,
-            }) => {
+            Job::Chunk(Chunk { entries, done }) => {
                 self.chunks_waiting.fetch_sub(1, Ordering::AcqRel);
                 let begun = Instant::now();
-                if !worker.apply(&entries, bytes) {
+                if !worker.apply(&entries) {
                     return false;
                 }
                 // openraft may have been stopped meanwhile.

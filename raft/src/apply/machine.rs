@@ -79,7 +79,8 @@ struct Ready {
 
 /// The space that the proposer has set aside for a command. The worker reports one that is invalid.
 fn space_bytes(data: &Data) -> usize {
-    let header = data.command().ok().and_then(|it| it.header.as_ref());
+    let command = data.command().ok();
+    let header = command.as_ref().and_then(|it| it.header.as_ref());
     header.map_or(0, |it| it.space_bytes.min(u32::MAX.into()) as usize)
 }
 
@@ -159,7 +160,6 @@ impl RaftStateMachine<TypeConfig> for Applier {
                     let (done, applied) = oneshot::channel();
                     self.worker.send(Chunk {
                         entries: ready.entries,
-                        bytes: ready.bytes,
                         done,
                     })?;
                     applied.await.map_err(|_| stopped())?;

@@ -20,12 +20,15 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use sternpost_proto::internal::command::Verb;
+use sternpost_proto::{decoded_bytes, internal::command::Verb};
 use sternpost_storage::{
     Applied, AppliedBatch, CompactionPlan, CompactionProgress, Entry as StoredEntry,
     EntryPayload as StoredPayload, Fault, LogMark, ROWS_PER_VERSION, ReadHandle, StateChange,
     StateMachine, StorageOptions, failpoint,
 };
+
+/// A chunk is applied in parts, each of which ends once its decoded transactions have this size.
+const DECODED_BYTES_MAX: usize = 8 << 20;
 
 /// The result of a compaction step.
 pub(crate) struct CompactionResult {
@@ -59,11 +62,18 @@ pub(crate) struct ApplyWorker {
 impl ApplyWorker {
     /// Applies a chunk and publishes the result. Returns false, and acknowledges nothing, if this
     /// call or any other part of the node has raised a fault.
-    pub(super) fn apply(&mut self, entries: &[Entry], bytes: usize) -> bool {
-        let done = self.run(entries, bytes, |machine, stored| {
-            machine.apply_batch(stored).map(Some)
-        });
-        done.unwrap_or(false)
+    pub(super) fn apply(&mut self, mut entries: &[Entry]) -> bool {
+        while !entries.is_empty() {
+            let (length, bytes) = first_part(entries);
+            let done = self.run(&entries[..length], bytes, |machine, stored| {
+                machine.apply_batch(stored).map(Some)
+            });
+            if done != Some(true) {
+                return false;
+            }
+            entries = &entries[length..];
+        }
+        true
     }
 
     /// Like `ApplyWorker::apply`, but uses the given function to apply the chunk. Returns `None` if
@@ -95,6 +105,11 @@ impl ApplyWorker {
         self.faults.chunk_applied(&stored, &batch.outcomes, took);
         failpoint!("applyBeforeAnswer");
         self.answer(entries, batch.outcomes, readers);
+        for entry in entries {
+            if let EntryPayload::Normal(data) = &entry.payload {
+                data.drop_decoded();
+            }
+        }
         self.housekeeper_signal
             .applied(entries.len() as u64, bytes as u64);
         Some(true)
@@ -231,6 +246,26 @@ impl ApplyWorker {
     }
 }
 
+/// Returns how many entries are applied together, and their encoded size.
+fn first_part(entries: &[Entry]) -> (usize, usize) {
+    let (mut encoded, mut decoded) = (0, 0);
+    for (position, entry) in entries.iter().enumerate() {
+        let EntryPayload::Normal(data) = &entry.payload else {
+            continue;
+        };
+        encoded += data.encoded().len();
+        if let Ok(command) = data.command()
+            && let Some(Verb::Txn(txn)) = &command.verb
+        {
+            decoded += decoded_bytes(txn);
+        }
+        if decoded >= DECODED_BYTES_MAX {
+            return (position + 1, encoded);
+        }
+    }
+    (entries.len(), encoded)
+}
+
 /// Converts an entry to the type that the store applies.
 fn stored_entry(entry: &Entry, pending: &Forwarded) -> Result<StoredEntry, Fault> {
     let mark = LogMark {
@@ -245,7 +280,7 @@ fn stored_entry(entry: &Entry, pending: &Forwarded) -> Result<StoredEntry, Fault
     let payload = match &entry.payload {
         EntryPayload::Blank => StoredPayload::Blank,
         EntryPayload::Normal(data) => match data.command() {
-            Ok(command) => StoredPayload::Command(command.clone()),
+            Ok(command) => StoredPayload::Command(command),
             Err(error) => {
                 return Err(Fault::Entry {
                     index: mark.index,

@@ -15,6 +15,7 @@ use futures_util::{
 };
 use openraft::{errors::ClientWriteError, raft::WriteOption};
 use std::{future::Future, pin::Pin, sync::Arc};
+use sternpost_proto::decoded_bytes;
 use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
 use sternpost_proto::internal::{
     ForwardedProposal, ForwardedProposals, ForwardedReason, ForwardedRefusal, ForwardedRefusals,
@@ -25,6 +26,9 @@ use tokio::sync::watch;
 /// The maximum number of batches from one follower that may be waiting for results. At this limit
 /// the leader stops reading the stream, so further batches queue up on the follower.
 const BATCHES_MAX: usize = 256;
+
+/// A transaction that is larger in decoded form is decoded again when it is applied.
+const KEPT_DECODED_BYTES_MAX: usize = 16 << 10;
 
 type Settling = Pin<Box<dyn Future<Output = Vec<ForwardedRefusal>> + Send>>;
 
@@ -127,7 +131,12 @@ async fn propose(
             Some(data) if context.space.is_quorum_exhausted() && needs_room(&data) => {
                 refusals.extend(all([id].into_iter(), ForwardedReason::Overloaded));
             }
-            Some(data) => accepted.push((id, data)),
+            Some(data) => {
+                if is_large_when_decoded(&data) {
+                    data.drop_decoded();
+                }
+                accepted.push((id, data));
+            }
             None => refusals.extend(all([id].into_iter(), ForwardedReason::Invalid)),
         }
     }
@@ -181,6 +190,13 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.counters.remove_in_flight(self.proposals, self.bytes);
     }
+}
+
+fn is_large_when_decoded(data: &Data) -> bool {
+    data.command().is_ok_and(|command| match &command.verb {
+        Some(Verb::Txn(txn)) => decoded_bytes(txn) > KEPT_DECODED_BYTES_MAX,
+        _ => false,
+    })
 }
 
 /// Whether a command may put a key or grant a lease.

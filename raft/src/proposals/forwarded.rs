@@ -120,7 +120,8 @@ impl Forwarded {
 
     /// Whether a request may be waiting for this entry.
     pub(crate) fn contains(&self, entry: &Data) -> bool {
-        let header = entry.command().ok().and_then(|it| it.header.as_ref());
+        let command = entry.command().ok();
+        let header = command.as_ref().and_then(|it| it.header.as_ref());
         !self.is_empty()
             && header.is_some_and(|it| {
                 it.member_id == self.member && self.table.lock().sent.contains_key(&it.id)
@@ -133,7 +134,8 @@ impl Forwarded {
         if self.is_empty() || matches!(outcome.response, Err(Rejection::StaleProposal)) {
             return None;
         }
-        let header = entry.command().ok()?.header.as_ref()?;
+        let command = entry.command().ok()?;
+        let header = command.header.as_ref()?;
         if header.member_id != self.member || header.proposed_in_term != outcome.mark.term {
             return None;
         }
@@ -246,9 +248,9 @@ mod tests {
         let fenced = Forwarded::new(5).fenced(&data, u64::MAX);
         let command = Data::forwarded(fenced.clone(), u64::MAX).unwrap();
         let command = command.command().unwrap();
-        let mut expected = Command::clone(data.command().unwrap());
+        let mut expected = Command::clone(&data.command().unwrap());
         expected.header.as_mut().unwrap().proposed_in_term = u64::MAX;
-        assert_eq!(**command, expected);
+        assert_eq!(*command, expected);
         assert!(Data::forwarded(fenced, 3).is_none(), "another term");
         assert!(
             Data::forwarded(data.encoded().clone(), 0).is_none(),

@@ -4,11 +4,7 @@ use super::reply::Reply;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::DecodeError;
-use std::{
-    fmt,
-    ops::Deref,
-    sync::{Arc, OnceLock},
-};
+use std::{fmt, ops::Deref, sync::Arc};
 use sternpost_proto::{
     decode_command, encode_command,
     internal::{Command, command::Verb},
@@ -28,7 +24,7 @@ impl Data {
         let own = decode_command(&encoded)?;
         Ok(Self(Arc::new(Proposal {
             encoded,
-            command: OnceLock::from(Arc::new(own)),
+            command: Mutex::new(Some(Arc::new(own))),
             reply: Mutex::new(None),
         })))
     }
@@ -38,9 +34,10 @@ impl Data {
     /// is valid only in the term given by `proposed_in_term` in its header.
     pub(crate) fn forwarded(encoded: Bytes, term: u64) -> Option<Self> {
         let data = Self::from_encoded(encoded);
-        let header = data.command().ok()?.header.as_ref()?;
+        let command = data.command().ok()?;
+        let header = command.header.as_ref()?;
         (header.proposed_in_term == term && term != 0).then_some(())?;
-        data.command().ok()?.verb.as_ref()?;
+        command.verb.as_ref()?;
         Some(data)
     }
 
@@ -48,7 +45,7 @@ impl Data {
     pub fn from_encoded(encoded: Bytes) -> Self {
         Self(Arc::new(Proposal {
             encoded,
-            command: OnceLock::new(),
+            command: Mutex::new(None),
             reply: Mutex::new(None),
         }))
     }
@@ -84,7 +81,7 @@ impl fmt::Display for Data {
 /// A command that is proposed, replicated and applied.
 pub struct Proposal {
     encoded: Bytes,
-    command: OnceLock<Arc<Command>>,
+    command: Mutex<Option<Arc<Command>>>,
     reply: Mutex<Option<Reply>>,
 }
 
@@ -95,12 +92,17 @@ impl Proposal {
     }
 
     /// The decoded command. Its `Bytes` fields are slices of `encoded`.
-    pub fn command(&self) -> Result<&Arc<Command>, DecodeError> {
-        if let Some(command) = self.command.get() {
-            return Ok(command);
+    pub fn command(&self) -> Result<Arc<Command>, DecodeError> {
+        if let Some(command) = &*self.command.lock() {
+            return Ok(command.clone());
         }
         let command = Arc::new(decode_command(&self.encoded)?);
-        Ok(self.command.get_or_init(|| command))
+        Ok(self.command.lock().get_or_insert(command).clone())
+    }
+
+    /// Frees the decoded command until its next use. The log's cache counts only encoded bytes.
+    pub(crate) fn drop_decoded(&self) {
+        let _decoded = self.command.lock().take();
     }
 
     /// Whether a request on this member still needs the outcome.
@@ -116,7 +118,7 @@ impl Proposal {
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = match self.command.get() {
+        let verb = match &*self.command.lock() {
             Some(command) => verb_name(command),
             None => "command",
         };

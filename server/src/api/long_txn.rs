@@ -19,6 +19,7 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::{encode_answer, etcdserverpb as pb, internal::command::Verb};
 use sternpost_raft::Prepared;
 use tonic::Status;
@@ -29,6 +30,9 @@ use tonic::Status;
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// The minimum weight of an operation. A put always has this weight, however large its value.
 const OPERATION_BYTES: usize = 64;
+/// While a transaction is decoded and checked, its connection is charged this many times its size.
+/// Otherwise all reader threads could begin before any of them has counted its memory.
+const DECODING_FACTOR: usize = 16;
 
 /// The field numbers of a transaction's two branches, and the tag that marks an operation as a put.
 const SUCCESS: u32 = 2;
@@ -87,22 +91,36 @@ pub async fn answer(
     );
     let (encoder, caller) = (proposer.clone(), actor.clone());
     let read = move || -> Result<_, Status> {
+        // Transactions that arrived together may have used up the memory since.
+        if caller.account().refuses(bytes.len()) {
+            AdmissionEvent::MemoryRefused.count();
+            return Err(ApiError::RequestTooManyRequests.into());
+        }
+        let _decoding = caller.account().charge(bytes.len() * DECODING_FACTOR);
         let request = decode(bytes)?;
+        let memory = txn::charge(&caller, &request);
         let cost = quota::txn_cost(&request);
-        Ok((cost, check(&encoder, &caller, request, cost)))
+        Ok((memory, cost, check(&encoder, &caller, request, cost)))
     };
-    let (cost, checked) = reader.pool.run_for(work, ReadClass::Short, read).await??;
+    let (memory, cost, checked) = reader.pool.run_for(work, ReadClass::Short, read).await??;
     writes.quota.check(cost).await?;
     let (command, demand) = match checked? {
-        Checked::Reads(request) => return txn::read(services, &actor, request).await,
+        Checked::Reads(request) => {
+            drop(memory);
+            return txn::read(services, &actor, request).await;
+        }
         Checked::Writes(command, demand) => (command, demand),
     };
     let mut ticket = writes.admit(&actor, *demand).await?;
-    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
+    let outcome = proposer
+        .propose_prepared(command, txn::guard(&ticket, memory.clone()))
+        .await?;
     ticket.applied(&actor, &outcome).await?;
     let answer = txn::response(services, outcome)?;
     let encode = move || encode_answer(&answer);
     let encoded = reader.pool.run_for(work, ReadClass::Short, encode).await?;
+    // Until it was encoded, the response was as large as the request.
+    drop(memory);
     Ok(ticket.reply_with(&actor, encoded.len(), || encoded).await)
 }
 

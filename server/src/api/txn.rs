@@ -6,17 +6,35 @@ use crate::{
     actor::Actor,
     admission::{CALL_COST, Charges},
     error::ApiError,
+    memory::{CALL_BYTES, MemoryReservation},
     read::ranges,
     rpc::Reply,
     services::Services,
     write::{admission::Ticket, demand::Demand, propose::Outcome, quota},
 };
 use bytes::Bytes;
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 use sternpost_metrics::RequestKind;
-use sternpost_proto::{etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind};
+use sternpost_proto::{
+    decoded_bytes, etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind,
+};
+use sternpost_raft::ProposalGuard;
 use sternpost_storage::Response as Answer;
 use tonic::Status;
+
+/// Charges a decoded request to its connection, unless the charge for the call covers it.
+pub fn charge(actor: &Actor, request: &pb::TxnRequest) -> Option<Arc<MemoryReservation>> {
+    let bytes = decoded_bytes(request);
+    (bytes > CALL_BYTES).then(|| Arc::new(actor.account().charge(bytes)))
+}
+
+/// What a proposal keeps until it is applied, even if its client has gone.
+pub fn guard(ticket: &Ticket<'_>, memory: Option<Arc<MemoryReservation>>) -> Option<ProposalGuard> {
+    match memory {
+        Some(memory) => Some(Arc::new((ticket.guard(), memory))),
+        None => ticket.guard(),
+    }
+}
 
 /// Checks the quota and validates the request. Returns the transaction's quota cost.
 pub async fn check(services: &Services, request: &pb::TxnRequest) -> Result<u64, Status> {
@@ -32,6 +50,7 @@ pub async fn read(
     actor: &Actor,
     request: pb::TxnRequest,
 ) -> Result<Reply<pb::TxnResponse>, Status> {
+    let _memory = charge(actor, &request);
     if let Some(usage) = &services.member.usage {
         usage.read_txn(&request);
     }
@@ -65,11 +84,14 @@ pub async fn write<'a>(
         proposer,
         ..
     } = services;
+    let memory = charge(actor, &request);
     let mut ticket = writes
         .admit(actor, Demand::of_txn(member, actor, &request, cost))
         .await?;
     let command = proposer.prepare(actor, Verb::Txn(request));
-    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
+    let outcome = proposer
+        .propose_prepared(command, guard(&ticket, memory))
+        .await?;
     ticket.applied(actor, &outcome).await?;
     Ok((ticket, response(services, outcome)?))
 }

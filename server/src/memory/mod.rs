@@ -264,7 +264,7 @@ impl ConnectionMemory {
     }
 
     /// Whether a request of this size is refused.
-    fn refuses(&self, request_bytes: usize) -> bool {
+    pub fn refuses(&self, request_bytes: usize) -> bool {
         request_bytes > SMALL_MESSAGE_BYTES && self.exceeds(Level::RefuseLarge)
             || self.is_over_limit()
     }

@@ -223,3 +223,23 @@ async fn every_member_stays_below_its_limit() {
         );
     }
 }
+
+/// Decoded, such a transaction is more than ten times as large as its message.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn huge_transactions_that_arrive_together_fit_into_the_limit() {
+    let limit_mib = 500;
+    let plan = Plan::new(Kind::Sternpost, 3).without_fsync();
+    let cluster = plan
+        .flag("--election-timeout=5000")
+        .flag(&format!("--sternpost-memory-limit={limit_mib}MiB"))
+        .start();
+    let request = framed(&huge_txn());
+    let follower = (cluster.wait_leader().await + 1) % 3;
+    let calls = (0..40).map(async |_| {
+        let mut raw = RawGrpcClient::connect(cluster.endpoint(follower)).await;
+        raw.call("Txn", request.clone()).await
+    });
+    let answers = join_all(calls).await;
+    assert!(answers.iter().any(Result::is_ok), "{answers:?}");
+    check(&cluster, limit_mib, "after the burst");
+}
