@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use sternpost_proto::{decoded_bytes, internal::command::Verb};
+use sternpost_proto::internal::command::Verb;
 use sternpost_storage::{
     Applied, AppliedBatch, CompactionPlan, CompactionProgress, Entry as StoredEntry,
     EntryPayload as StoredPayload, Fault, LogMark, ROWS_PER_VERSION, ReadHandle, StateChange,
@@ -254,11 +254,7 @@ fn first_part(entries: &[Entry]) -> (usize, usize) {
             continue;
         };
         encoded += data.encoded().len();
-        if let Ok(command) = data.command()
-            && let Some(Verb::Txn(txn)) = &command.verb
-        {
-            decoded += decoded_bytes(txn);
-        }
+        decoded += data.decoded_bytes();
         if decoded >= DECODED_BYTES_MAX {
             return (position + 1, encoded);
         }

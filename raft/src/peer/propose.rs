@@ -15,7 +15,6 @@ use futures_util::{
 };
 use openraft::{errors::ClientWriteError, raft::WriteOption};
 use std::{future::Future, pin::Pin, sync::Arc};
-use sternpost_proto::decoded_bytes;
 use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
 use sternpost_proto::internal::{
     ForwardedProposal, ForwardedProposals, ForwardedReason, ForwardedRefusal, ForwardedRefusals,
@@ -132,7 +131,7 @@ async fn propose(
                 refusals.extend(all([id].into_iter(), ForwardedReason::Overloaded));
             }
             Some(data) => {
-                if is_large_when_decoded(&data) {
+                if data.decoded_bytes() > KEPT_DECODED_BYTES_MAX {
                     data.drop_decoded();
                 }
                 accepted.push((id, data));
@@ -190,13 +189,6 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.counters.remove_in_flight(self.proposals, self.bytes);
     }
-}
-
-fn is_large_when_decoded(data: &Data) -> bool {
-    data.command().is_ok_and(|command| match &command.verb {
-        Some(Verb::Txn(txn)) => decoded_bytes(txn) > KEPT_DECODED_BYTES_MAX,
-        _ => false,
-    })
 }
 
 /// Whether a command may put a key or grant a lease.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use prost::DecodeError;
 use std::{fmt, ops::Deref, sync::Arc};
 use sternpost_proto::{
-    decode_command, encode_command,
+    decode_command, decoded_bytes, encode_command,
     internal::{Command, command::Verb},
 };
 
@@ -98,6 +98,14 @@ impl Proposal {
         }
         let command = Arc::new(decode_command(&self.encoded)?);
         Ok(self.command.lock().get_or_insert(command).clone())
+    }
+
+    /// The memory of a transaction's decoded operations; 0 for other commands.
+    pub(crate) fn decoded_bytes(&self) -> usize {
+        self.command().map_or(0, |command| match &command.verb {
+            Some(Verb::Txn(txn)) => decoded_bytes(txn),
+            _ => 0,
+        })
     }
 
     /// Frees the decoded command until its next use. The log's cache counts only encoded bytes.
