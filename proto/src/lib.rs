@@ -45,13 +45,15 @@ pub mod etcdlog {
     include!(concat!(env!("OUT_DIR"), "/etcdlog.rs"));
 }
 
+mod decode;
 mod nested;
 mod routes;
 
-pub use nested::{
-    TXN_DEPTH_MAX, decode_command, decode_txn, decoded_bytes, encode_answer, encode_command,
-    every_operation,
+pub use decode::{
+    TXN_DEPTH_MAX, decode_command, decode_txn, decoded_command_bytes, decoded_txn_bytes,
+    delimited_fields,
 };
+pub use nested::{encode_answer, encode_command, every_operation};
 pub use routes::ROUTES;
 
 mod sternpost {

@@ -1,4 +1,4 @@
-//! Iterates over nested transactions, encodes them in linear time, and decodes deep ones.
+//! Iterates over nested transactions, and encodes them in linear time.
 //!
 //! prost computes the length of a message before writing it, and thus measures
 //! a nested message once per enclosing level. For 100,000 operations at depth
@@ -8,23 +8,18 @@
 
 use crate::{
     etcdserverpb::{
-        Compare, RequestOp, ResponseOp, TxnRequest, TxnResponse, request_op::Request,
-        response_op::Response,
+        RequestOp, ResponseOp, TxnRequest, TxnResponse, request_op::Request, response_op::Response,
     },
-    internal::{Command, RelayedCommand, command::Verb, relayed_command},
+    internal::{Command, command::Verb},
 };
-use bytes::Bytes;
 use prost::{
-    DecodeError, Message,
+    Message,
     encoding::{WireType, encode_key, encode_varint},
 };
 use std::iter;
 
 /// The field number of a nested transaction, both in an operation and in its response.
-const NESTED: u32 = 4;
-
-/// The deepest nesting that a log entry may have. By default, etcd accepts no more.
-pub const TXN_DEPTH_MAX: usize = 128;
+pub(crate) const NESTED: u32 = 4;
 
 /// Returns the operations of both branches at every depth. Doesn't recurse,
 /// because clients control the depth.
@@ -42,15 +37,6 @@ pub fn every_operation(txn: &TxnRequest) -> impl Iterator<Item = &Request> {
             }
         }
     })
-}
-
-/// The memory of a decoded transaction without its keys and values. With short keys, this is more
-/// than ten times the encoded size.
-pub fn decoded_bytes(txn: &TxnRequest) -> usize {
-    let nested = txn.operations().filter_map(|it| TxnRequest::nested(it.1));
-    txn.compare.capacity() * size_of::<Compare>()
-        + (txn.success.capacity() + txn.failure.capacity()) * size_of::<RequestOp>()
-        + nested.map(decoded_bytes).sum::<usize>()
 }
 
 /// Returns the same bytes as [`Message::encode_to_vec`], in linear time.
@@ -82,66 +68,6 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
 /// Encodes a response; see [`encode_command`].
 pub fn encode_answer(answer: &TxnResponse) -> Vec<u8> {
     encode(answer)
-}
-
-/// Decodes a command. An etcd member may have proposed it, with more levels than prost decodes.
-pub fn decode_command(encoded: &Bytes) -> Result<Command, DecodeError> {
-    Command::decode(encoded.clone()).or_else(|error| {
-        let RelayedCommand { header, verb, .. } = RelayedCommand::decode(encoded.clone())?;
-        let Some(relayed_command::Verb::Txn(txn)) = verb else {
-            return Err(error);
-        };
-        let verb = Some(Verb::Txn(decode_txn(txn).ok_or(error)?));
-        Ok(Command { header, verb })
-    })
-}
-
-/// Decodes a transaction one level at a time. `None` if it is invalid or exceeds [`TXN_DEPTH_MAX`].
-pub fn decode_txn(encoded: Bytes) -> Option<TxnRequest> {
-    decode_level(encoded, 0)
-}
-
-fn decode_level(encoded: Bytes, depth: usize) -> Option<TxnRequest> {
-    let level = TxnLevel::decode(encoded)
-        .ok()
-        .filter(|_| depth <= TXN_DEPTH_MAX)?;
-    let operation = |encoded: Bytes| match OperationLevel::decode(encoded.clone()).ok()?.txn {
-        Some(nested) => Some(RequestOp {
-            request: Some(Request::RequestTxn(decode_level(nested, depth + 1)?)),
-        }),
-        None => RequestOp::decode(encoded).ok(),
-    };
-    Some(TxnRequest {
-        compare: level.compare,
-        success: level
-            .success
-            .into_iter()
-            .map(operation)
-            .collect::<Option<_>>()?,
-        failure: level
-            .failure
-            .into_iter()
-            .map(operation)
-            .collect::<Option<_>>()?,
-    })
-}
-
-/// A `TxnRequest` whose operations are still encoded.
-#[derive(Message)]
-struct TxnLevel {
-    #[prost(message, repeated, tag = "1")]
-    compare: Vec<Compare>,
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    success: Vec<Bytes>,
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    failure: Vec<Bytes>,
-}
-
-/// The encoded transaction of a `RequestOp`, if it is one.
-#[derive(Message)]
-struct OperationLevel {
-    #[prost(bytes = "bytes", optional, tag = "4")]
-    txn: Option<Bytes>,
 }
 
 /// A transaction request or response.
@@ -256,7 +182,7 @@ impl ReverseEncoder {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::{
         etcdserverpb::{
@@ -269,7 +195,7 @@ mod tests {
     /// Builds a transaction with `levels` levels of nesting. Each level has a put, a range, a
     /// delete and an empty operation. Each level except the innermost also has two nested
     /// transactions.
-    fn request(levels: usize) -> TxnRequest {
+    pub(crate) fn request(levels: usize) -> TxnRequest {
         let nested = (levels > 0).then(|| Request::RequestTxn(request(levels - 1)));
         let put = PutRequest {
             key: format!("key-{levels}").into(),
@@ -335,27 +261,5 @@ mod tests {
         }
         let nothing = Command::default();
         assert_eq!(encode_command(&nothing), nothing.encode_to_vec());
-    }
-
-    #[test]
-    fn commands_are_decoded_up_to_the_depth_limit() {
-        let put = RequestOp {
-            request: Some(Request::RequestPut(Default::default())),
-        };
-        let nest = |inner, _| TxnRequest {
-            compare: vec![Compare::default()],
-            success: vec![put.clone()],
-            failure: vec![RequestOp {
-                request: Some(Request::RequestTxn(inner)),
-            }],
-        };
-        for depth in [1, 60, TXN_DEPTH_MAX, TXN_DEPTH_MAX + 1] {
-            let command = Command {
-                header: Some(Default::default()),
-                verb: Some(Verb::Txn((0..depth).fold(TxnRequest::default(), nest))),
-            };
-            let decoded = decode_command(&encode_command(&command).into()).ok();
-            assert_eq!(decoded, (depth <= TXN_DEPTH_MAX).then_some(command));
-        }
     }
 }

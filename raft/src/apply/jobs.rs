@@ -52,6 +52,7 @@ const VALUES_INLINE_MAX: usize = 16;
 /// Committed entries to apply. The local log holds all of them durably.
 pub(crate) struct Chunk {
     pub(crate) entries: Vec<Entry>,
+    pub(crate) bytes: usize,
     pub(crate) done: oneshot::Sender<()>,
 }
 
@@ -211,10 +212,14 @@ impl ApplyLoop {
     fn take(&mut self, job: Job) -> bool {
         let mut worker = self.worker.lock();
         match job {
-            Job::Chunk(Chunk { entries, done }) => {
+            Job::Chunk(Chunk {
+                entries,
+                bytes,
+                done,
+            }) => {
                 self.chunks_waiting.fetch_sub(1, Ordering::AcqRel);
                 let begun = Instant::now();
-                if !worker.apply(&entries) {
+                if !worker.apply(&entries, bytes) {
                     return false;
                 }
                 // openraft may have been stopped meanwhile.

@@ -19,6 +19,7 @@ use openraft::{
     type_config::alias::{SnapshotMetaOf, SnapshotOf},
 };
 use std::{io, sync::Arc};
+use sternpost_proto::decoded_command_bytes;
 use tokio::sync::oneshot;
 
 /// openraft's handle, with this crate's types.
@@ -72,6 +73,8 @@ struct Ready {
     entries: Vec<Entry>,
     responders: Vec<ApplyResponder<TypeConfig>>,
     bytes: usize,
+    /// The memory of the transactions once they are decoded.
+    decoded_bytes: usize,
     /// The disk space that the entries take beyond their size, if the volume has little room.
     space_bytes: usize,
     has_etcd_change: bool,
@@ -107,6 +110,7 @@ impl Ready {
             match &entry.payload {
                 EntryPayload::Normal(data) => {
                     ready.bytes += data.encoded().len();
+                    ready.decoded_bytes += decoded_command_bytes(data.encoded(), CHUNK_BYTES_MAX);
                     if !is_roomy {
                         ready.space_bytes += space_bytes(data);
                     }
@@ -116,7 +120,10 @@ impl Ready {
             }
             ready.entries.push(entry);
             ready.responders.extend(responder);
-            if ready.entries.len() >= CHUNK_ENTRIES_MAX || ready.weight() >= bytes_max {
+            if ready.entries.len() >= CHUNK_ENTRIES_MAX
+                || ready.weight() >= bytes_max
+                || ready.decoded_bytes >= CHUNK_BYTES_MAX
+            {
                 break;
             }
             next = stream.next().now_or_never().flatten();
@@ -160,6 +167,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                     let (done, applied) = oneshot::channel();
                     self.worker.send(Chunk {
                         entries: ready.entries,
+                        bytes: ready.bytes,
                         done,
                     })?;
                     applied.await.map_err(|_| stopped())?;

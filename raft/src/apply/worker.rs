@@ -27,9 +27,6 @@ use sternpost_storage::{
     StateMachine, StorageOptions, failpoint,
 };
 
-/// A chunk is applied in parts, each of which ends once its decoded transactions have this size.
-const DECODED_BYTES_MAX: usize = 8 << 20;
-
 /// The result of a compaction step.
 pub(crate) struct CompactionResult {
     pub(crate) progress: CompactionProgress,
@@ -62,18 +59,11 @@ pub(crate) struct ApplyWorker {
 impl ApplyWorker {
     /// Applies a chunk and publishes the result. Returns false, and acknowledges nothing, if this
     /// call or any other part of the node has raised a fault.
-    pub(super) fn apply(&mut self, mut entries: &[Entry]) -> bool {
-        while !entries.is_empty() {
-            let (length, bytes) = first_part(entries);
-            let done = self.run(&entries[..length], bytes, |machine, stored| {
-                machine.apply_batch(stored).map(Some)
-            });
-            if done != Some(true) {
-                return false;
-            }
-            entries = &entries[length..];
-        }
-        true
+    pub(super) fn apply(&mut self, entries: &[Entry], bytes: usize) -> bool {
+        let done = self.run(entries, bytes, |machine, stored| {
+            machine.apply_batch(stored).map(Some)
+        });
+        done.unwrap_or(false)
     }
 
     /// Like `ApplyWorker::apply`, but uses the given function to apply the chunk. Returns `None` if
@@ -244,22 +234,6 @@ impl ApplyWorker {
             compact_revision,
         })
     }
-}
-
-/// Returns how many entries are applied together, and their encoded size.
-fn first_part(entries: &[Entry]) -> (usize, usize) {
-    let (mut encoded, mut decoded) = (0, 0);
-    for (position, entry) in entries.iter().enumerate() {
-        let EntryPayload::Normal(data) = &entry.payload else {
-            continue;
-        };
-        encoded += data.encoded().len();
-        decoded += data.decoded_bytes();
-        if decoded >= DECODED_BYTES_MAX {
-            return (position + 1, encoded);
-        }
-    }
-    (entries.len(), encoded)
 }
 
 /// Converts an entry to the type that the store applies.

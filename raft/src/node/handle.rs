@@ -63,7 +63,7 @@ pub struct Prepared(Result<Data, DecodeError>);
 
 impl Prepared {
     /// Encodes a command.
-    pub fn new(command: &Command) -> Self {
+    pub fn new(command: Command) -> Self {
         Self(Data::propose(command))
     }
 
@@ -150,7 +150,7 @@ impl RaftNode {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<Applied, ProposeError>> + use<> {
-        self.propose_prepared(Prepared::new(&command), None)
+        self.propose_prepared(Prepared::new(command), None)
     }
 
     /// Like [`RaftNode::propose`], for a command that is already encoded.

@@ -15,6 +15,7 @@ use futures_util::{
 };
 use openraft::{errors::ClientWriteError, raft::WriteOption};
 use std::{future::Future, pin::Pin, sync::Arc};
+use sternpost_proto::decoded_command_bytes;
 use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
 use sternpost_proto::internal::{
     ForwardedProposal, ForwardedProposals, ForwardedReason, ForwardedRefusal, ForwardedRefusals,
@@ -131,7 +132,9 @@ async fn propose(
                 refusals.extend(all([id].into_iter(), ForwardedReason::Overloaded));
             }
             Some(data) => {
-                if data.decoded_bytes() > KEPT_DECODED_BYTES_MAX {
+                if decoded_command_bytes(data.encoded(), KEPT_DECODED_BYTES_MAX)
+                    > KEPT_DECODED_BYTES_MAX
+                {
                     data.drop_decoded();
                 }
                 accepted.push((id, data));

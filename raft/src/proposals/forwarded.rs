@@ -227,7 +227,7 @@ mod tests {
             sender,
             _guard: None,
         };
-        let data = Data::propose(&command).unwrap();
+        let data = Data::propose(command).unwrap();
         data.answer_to(reply);
         (data, outcome)
     }

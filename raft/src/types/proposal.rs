@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use prost::DecodeError;
 use std::{fmt, ops::Deref, sync::Arc};
 use sternpost_proto::{
-    decode_command, decoded_bytes, encode_command,
+    decode_command, encode_command,
     internal::{Command, command::Verb},
 };
 
@@ -19,8 +19,10 @@ impl Data {
     /// copy, so that the proposal does not keep the buffers of the request in memory. Fails if the
     /// command is nested more deeply than decoding allows, because no member could read such a
     /// command back from the log.
-    pub fn propose(command: &Command) -> Result<Self, DecodeError> {
-        let encoded = Bytes::from(encode_command(command));
+    pub fn propose(command: Command) -> Result<Self, DecodeError> {
+        let encoded = Bytes::from(encode_command(&command));
+        // Two decoded copies of a transaction may not fit into memory.
+        drop(command);
         let own = decode_command(&encoded)?;
         Ok(Self(Arc::new(Proposal {
             encoded,
@@ -98,14 +100,6 @@ impl Proposal {
         }
         let command = Arc::new(decode_command(&self.encoded)?);
         Ok(self.command.lock().get_or_insert(command).clone())
-    }
-
-    /// The memory of a transaction's decoded operations; 0 for other commands.
-    pub(crate) fn decoded_bytes(&self) -> usize {
-        self.command().map_or(0, |command| match &command.verb {
-            Some(Verb::Txn(txn)) => decoded_bytes(txn),
-            _ => 0,
-        })
     }
 
     /// Frees the decoded command until its next use. The log's cache counts only encoded bytes.

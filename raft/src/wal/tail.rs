@@ -196,7 +196,7 @@ mod tests {
             sender,
             _guard: None,
         };
-        let data = Data::propose(&Command::default()).unwrap();
+        let data = Data::propose(Command::default()).unwrap();
         data.answer_to(reply);
         let awaited = Entry {
             log_id: log_id(1, 0),

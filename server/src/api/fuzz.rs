@@ -5,7 +5,7 @@ use bytes::Buf as _;
 use prost::Message as _;
 use std::sync::Arc;
 use sternpost_proto::{
-    etcdserverpb as pb,
+    decode_txn, etcdserverpb as pb,
     internal::{Command, CommandHeader, command::Verb},
 };
 use sternpost_storage::{
@@ -62,7 +62,9 @@ fn checked(kind: u8, request: &[u8]) -> Option<Verb> {
             Some(Verb::DeleteRange(request))
         }
         2 => {
+            let decoded = decode_txn(request.to_vec().into());
             let request = pb::TxnRequest::decode(request).ok()?;
+            assert_eq!(decoded.as_ref(), Ok(&request), "the decoders differ");
             validate::txn(&request, TXN_OPS_MAX).ok()?;
             Some(Verb::Txn(request))
         }

@@ -52,7 +52,7 @@ impl InProcessClient {
     /// Executes a transaction that writes.
     pub async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         let cost = txn::check(&self.services, &request).await?;
-        Ok(txn::write(&self.services, &self.actor, request, cost)
+        Ok(txn::write(&self.services, &self.actor, request, cost, None)
             .await?
             .1)
     }

@@ -94,7 +94,7 @@ impl Inspect for Services {
         self: Arc<Self>,
         request: rpc::Request<pb::ChangeLimitsRequest>,
     ) -> rpc::Response<pb::LimitsResponse> {
-        rpc::unary(self, request, limits::change).await
+        rpc::unary_with(limits::decode, self, request, limits::change).await
     }
 }
 

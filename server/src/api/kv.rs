@@ -8,7 +8,7 @@ use crate::{
     error::ApiError,
     member::Member,
     read::stream::RangeStream,
-    rpc::{self, Reply, ReplyStream, decode},
+    rpc::{self, Reply, ReplyStream},
     services::Services,
     write::{admission::Ticket, compactor, demand::Demand, quota},
 };
@@ -16,7 +16,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use std::{sync::Arc, time::Instant};
 use sternpost_metrics::RequestKind;
-use sternpost_proto::{etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind};
+use sternpost_proto::{
+    decoded_txn_bytes, etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind,
+};
 use sternpost_storage::Response as Answer;
 use tonic::Status;
 
@@ -204,13 +206,15 @@ async fn txn(
     actor: Actor,
     bytes: Bytes,
 ) -> Result<Reply<pb::TxnResponse>, Status> {
-    if long_txn::is_long(&bytes) {
+    let decoded_bytes = decoded_txn_bytes(&bytes, long_txn::SHORT_BYTES_MAX);
+    if decoded_bytes > long_txn::SHORT_BYTES_MAX {
         return Box::pin(long_txn::answer(&services, actor, bytes)).await;
     }
-    let request = decode(bytes)?;
+    let memory = txn::charge(&actor, decoded_bytes);
+    let request = txn::decode(bytes)?;
     let cost = txn::check(&services, &request).await?;
     if !is_read_only(&request) {
-        let (ticket, answer) = txn::write(&services, &actor, request, cost).await?;
+        let (ticket, answer) = txn::write(&services, &actor, request, cost, memory).await?;
         return Ok(ticket.reply(&actor, answer).await);
     }
     txn::read(&services, &actor, request).await

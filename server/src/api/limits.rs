@@ -1,15 +1,19 @@
 //! Lists and changes the rules of `sternpost limit`. These calls pass no rule and no queue.
 
-use crate::{actor::Actor, error::ApiError, member::Member, read::ReadClass, services::Services};
+use crate::{
+    actor::Actor, error::ApiError, member::Member, read::ReadClass, rpc, services::Services,
+};
+use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use sternpost_inspect::{rules, unix_millis};
 use sternpost_proto::{
+    delimited_fields,
     internal::{LimitChange, command::Verb},
     sternpostpb as pb,
 };
 use sternpost_storage::{
-    ReadError, ReadHandle, feature_level,
-    limits::{has_expired, quota_prefixes},
+    ReadError, ReadHandle, Rejection, feature_level,
+    limits::{RULES_MAX, has_expired, quota_prefixes},
 };
 use tokio::time::Instant;
 use tonic::Status;
@@ -27,6 +31,15 @@ pub async fn list(
 ) -> Result<pb::LimitsResponse, Status> {
     services.reader.read_index().await?;
     Ok(current(&services.member))
+}
+
+/// Decodes a change, unless it names so many rules that they could exhaust the memory. Replacing
+/// all rules names twice their maximum.
+pub fn decode(encoded: Bytes) -> Result<pb::ChangeLimitsRequest, Status> {
+    if delimited_fields(&encoded).nth(2 * RULES_MAX).is_some() {
+        return Err(ApiError::from(Rejection::TooManyRules).into());
+    }
+    rpc::decode(encoded)
 }
 
 /// Sets and removes rules.

@@ -8,8 +8,9 @@ use crate::{
     admission::Flow,
     audit::is_read_only,
     error::ApiError,
+    member::Member,
     read::ReadClass,
-    rpc::{Reply, decode},
+    rpc::Reply,
     services::Services,
     write::{
         demand::Demand,
@@ -18,26 +19,18 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use sternpost_metrics::AdmissionEvent;
-use sternpost_proto::{encode_answer, etcdserverpb as pb, internal::command::Verb};
+use sternpost_proto::{
+    decoded_txn_bytes, encode_answer, etcdserverpb as pb, internal::command::Verb,
+};
 use sternpost_raft::Prepared;
 use tonic::Status;
 
-/// A transaction is decoded on the RPC thread if either its encoded size or its weight (the
-/// estimated work of decoding it, in bytes) is within this limit. Such a transaction has at most a
-/// few thousand operations, which take about half a millisecond to process.
-const SHORT_BYTES_MAX: usize = 16 << 10;
-/// The minimum weight of an operation. A put always has this weight, however large its value.
+/// A transaction is decoded on the RPC thread if that takes no more memory than this. It then has
+/// at most a thousand operations, which take less than half a millisecond to process.
+pub const SHORT_BYTES_MAX: usize = 128 << 10;
+/// For its turn among the reads, a transaction counts as one row for this many encoded bytes.
 const OPERATION_BYTES: usize = 64;
-/// While a transaction is decoded and checked, its connection is charged this many times its size.
-/// Otherwise all reader threads could begin before any of them has counted its memory.
-const DECODING_FACTOR: usize = 16;
-
-/// The field numbers of a transaction's two branches, and the tag that marks an operation as a put.
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
-const PUT_KEY: u8 = 2 << 3 | WireType::LengthDelimited as u8;
 
 /// A decoded and validated transaction.
 enum Checked {
@@ -45,30 +38,6 @@ enum Checked {
     Reads(pb::TxnRequest),
     /// Contains writes, so it needs a log entry.
     Writes(Result<Counted<Prepared>, ApiError>, Box<Demand>),
-}
-
-/// Whether an encoded transaction may hold very many operations. Values of puts don't count,
-/// because they are not parsed.
-pub fn is_long(bytes: &[u8]) -> bool {
-    bytes.len() > SHORT_BYTES_MAX && weight(bytes).is_none_or(|weight| weight > SHORT_BYTES_MAX)
-}
-
-/// Estimates the work of decoding a transaction, in bytes; `None` if it is malformed.
-fn weight(mut bytes: &[u8]) -> Option<usize> {
-    let mut weight = 0;
-    while !bytes.is_empty() && weight <= SHORT_BYTES_MAX {
-        let (field, wire_type) = decode_key(&mut bytes).ok()?;
-        if wire_type != WireType::LengthDelimited {
-            skip_field(wire_type, field, &mut bytes, DecodeContext::default()).ok()?;
-            continue;
-        }
-        let length = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
-        let (message, rest) = bytes.split_at_checked(length)?;
-        let is_put = matches!(field, SUCCESS | FAILURE) && message.first() == Some(&PUT_KEY);
-        weight += if is_put { 0 } else { length }.max(OPERATION_BYTES);
-        bytes = rest;
-    }
-    Some(weight)
 }
 
 /// Executes a transaction with very many operations. The checks run in the same order as for a
@@ -91,24 +60,16 @@ pub async fn answer(
     );
     let (encoder, caller) = (proposer.clone(), actor.clone());
     let read = move || -> Result<_, Status> {
-        // Transactions that arrived together may have used up the memory since.
-        if caller.account().refuses(bytes.len()) {
-            AdmissionEvent::MemoryRefused.count();
-            return Err(ApiError::RequestTooManyRequests.into());
-        }
-        let _decoding = caller.account().charge(bytes.len() * DECODING_FACTOR);
-        let request = decode(bytes)?;
-        let memory = txn::charge(&caller, &request);
+        let decoded_bytes = admit(&encoder.member, &caller, &bytes)?;
+        let memory = txn::charge(&caller, decoded_bytes);
+        let request = txn::decode(bytes)?;
         let cost = quota::txn_cost(&request);
         Ok((memory, cost, check(&encoder, &caller, request, cost)))
     };
     let (memory, cost, checked) = reader.pool.run_for(work, ReadClass::Short, read).await??;
     writes.quota.check(cost).await?;
     let (command, demand) = match checked? {
-        Checked::Reads(request) => {
-            drop(memory);
-            return txn::read(services, &actor, request).await;
-        }
+        Checked::Reads(request) => return txn::read(services, &actor, request).await,
         Checked::Writes(command, demand) => (command, demand),
     };
     let mut ticket = writes.admit(&actor, *demand).await?;
@@ -122,6 +83,22 @@ pub async fn answer(
     // Until it was encoded, the response was as large as the request.
     drop(memory);
     Ok(ticket.reply_with(&actor, encoded.len(), || encoded).await)
+}
+
+/// Returns the memory that the decoded transaction needs, or refuses it.
+fn admit(member: &Member, actor: &Actor, encoded: &[u8]) -> Result<usize, ApiError> {
+    let bytes_max = member.config.memory().connections as usize;
+    let bytes = decoded_txn_bytes(encoded, bytes_max);
+    let refusal = if bytes > bytes_max {
+        ApiError::TooManyOps
+    } else if actor.account().refuses(bytes) {
+        // Transactions that arrived together have used up the memory.
+        ApiError::RequestTooManyRequests
+    } else {
+        return Ok(bytes);
+    };
+    AdmissionEvent::MemoryRefused.count();
+    Err(refusal)
 }
 
 fn check(
@@ -139,41 +116,4 @@ fn check(
         proposer.prepare(actor, Verb::Txn(request)),
         demand,
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use prost::Message as _;
-    use sternpost_proto::etcdserverpb::request_op::Request;
-
-    fn txn(operations: usize, request: Request) -> Bytes {
-        let operation = pb::RequestOp {
-            request: Some(request),
-        };
-        let txn = pb::TxnRequest {
-            failure: vec![operation; operations],
-            ..Default::default()
-        };
-        txn.encode_to_vec().into()
-    }
-
-    #[test]
-    fn is_long_depends_on_operation_count_not_value_size() {
-        let put = |bytes: usize| {
-            Request::RequestPut(pb::PutRequest {
-                value: vec![0; bytes].into(),
-                ..Default::default()
-            })
-        };
-        let delete = Request::RequestDeleteRange(pb::DeleteRangeRequest::default());
-        assert!(!is_long(&txn(100, put(10_000))));
-        assert!(is_long(&txn(100_000, put(0))));
-        assert!(!is_long(&txn(100, delete.clone())));
-        let many = txn(100_000, delete);
-        assert!(is_long(&many));
-        let nested = pb::TxnRequest::decode(many).unwrap();
-        assert!(is_long(&txn(1, Request::RequestTxn(nested))));
-        assert!(is_long(&[0xff; SHORT_BYTES_MAX + 1]), "malformed input");
-    }
 }

@@ -8,7 +8,7 @@ use crate::{
     error::ApiError,
     memory::{CALL_BYTES, MemoryReservation},
     read::ranges,
-    rpc::Reply,
+    rpc::{Reply, malformed},
     services::Services,
     write::{admission::Ticket, demand::Demand, propose::Outcome, quota},
 };
@@ -16,15 +16,19 @@ use bytes::Bytes;
 use std::{sync::Arc, time::Instant};
 use sternpost_metrics::RequestKind;
 use sternpost_proto::{
-    decoded_bytes, etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind,
+    decode_txn, etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind,
 };
 use sternpost_raft::ProposalGuard;
 use sternpost_storage::Response as Answer;
 use tonic::Status;
 
+/// Decodes a request.
+pub fn decode(encoded: Bytes) -> Result<pb::TxnRequest, Status> {
+    decode_txn(encoded).map_err(|error| malformed(&error))
+}
+
 /// Charges a decoded request to its connection, unless the charge for the call covers it.
-pub fn charge(actor: &Actor, request: &pb::TxnRequest) -> Option<Arc<MemoryReservation>> {
-    let bytes = decoded_bytes(request);
+pub fn charge(actor: &Actor, bytes: usize) -> Option<Arc<MemoryReservation>> {
     (bytes > CALL_BYTES).then(|| Arc::new(actor.account().charge(bytes)))
 }
 
@@ -50,7 +54,6 @@ pub async fn read(
     actor: &Actor,
     request: pb::TxnRequest,
 ) -> Result<Reply<pb::TxnResponse>, Status> {
-    let _memory = charge(actor, &request);
     if let Some(usage) = &services.member.usage {
         usage.read_txn(&request);
     }
@@ -77,6 +80,7 @@ pub async fn write<'a>(
     actor: &Actor,
     request: pb::TxnRequest,
     cost: u64,
+    memory: Option<Arc<MemoryReservation>>,
 ) -> Result<(Ticket<'a>, pb::TxnResponse), Status> {
     let Services {
         member,
@@ -84,7 +88,6 @@ pub async fn write<'a>(
         proposer,
         ..
     } = services;
-    let memory = charge(actor, &request);
     let mut ticket = writes
         .admit(actor, Demand::of_txn(member, actor, &request, cost))
         .await?;

@@ -8,14 +8,15 @@ use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 use sternpost_proto::sternpostpb::{
     BrowseRequest, ChangeLimitsRequest, HistoryRequest, LimitRule, SearchRequest,
 };
+use sternpost_proto::{decode_txn, decoded_txn_bytes, delimited_fields};
 
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 1 << 10;
 /// At most this many operations of a transaction are listed, starting with the first.
 const OPERATIONS_MAX: usize = 64;
-/// Larger transactions are logged by size only. Decoding them again just for the audit log is too
-/// expensive: they may hold a hundred thousand operations.
-const TXN_BYTES_MAX: usize = 256 << 10;
+/// A request that is larger in decoded form, with thousands of operations, is logged by size only.
+/// Decoding it again would block an RPC thread.
+const DECODED_BYTES_MAX: usize = 512 << 10;
 
 /// Describes the request message of a call. Returns JSON null if the method has no parameters worth
 /// logging, or if the message can't be decoded. In the second case, the call's status code shows
@@ -30,8 +31,10 @@ pub fn describe_request(method: &str, message: &Bytes) -> Value {
         "DeleteRange" => decode_with(message, |delete: pb::DeleteRangeRequest| {
             span(&delete.key, &delete.range_end)
         }),
-        "Txn" if message.len() > TXN_BYTES_MAX => json!({ "bytes": message.len() }),
-        "Txn" => decode_with(message, |txn: pb::TxnRequest| describe_txn(&txn)),
+        "Txn" => decode_short_txn(message).map_or_else(
+            || json!({ "bytes": message.len() }),
+            |txn| describe_txn(&txn),
+        ),
         "Compact" => decode_with(
             message,
             |compaction: pb::CompactionRequest| json!({ "revision": compaction.revision }),
@@ -61,6 +64,12 @@ pub fn describe_request(method: &str, message: &Bytes) -> Value {
         _ if method.starts_with("/sternpostpb.Inspect/") => describe_inspect_call(name, message),
         _ => Value::Null,
     }
+}
+
+/// Decodes a transaction for a log or a trace. `None` if it is malformed or has too many operations.
+pub fn decode_short_txn(message: &Bytes) -> Option<pb::TxnRequest> {
+    let is_short = decoded_txn_bytes(message, DECODED_BYTES_MAX) <= DECODED_BYTES_MAX;
+    is_short.then(|| decode_txn(message.clone()).ok())?
 }
 
 /// Whether all operations of both branches are ranges, so that the transaction needs no raft log
@@ -132,6 +141,11 @@ fn describe_txn(txn: &pb::TxnRequest) -> Value {
 
 fn describe_inspect_call(name: &str, message: &Bytes) -> Value {
     match name {
+        "ChangeLimits"
+            if delimited_fields(message).count() * size_of::<LimitRule>() > DECODED_BYTES_MAX =>
+        {
+            json!({ "bytes": message.len() })
+        }
         "ChangeLimits" => decode_with(message, |change: ChangeLimitsRequest| {
             let list = |rules: &[LimitRule]| {
                 Value::from_iter(rules.iter().take(OPERATIONS_MAX).map(describe_rule))

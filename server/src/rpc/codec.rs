@@ -2,7 +2,7 @@
 //! and accepts responses that are already encoded.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use prost::Message;
+use prost::{DecodeError, Message};
 use std::marker::PhantomData;
 use tonic::{
     Status,
@@ -52,11 +52,14 @@ pub(super) fn length(buffers: &[Bytes]) -> usize {
 
 /// Decodes a request.
 pub fn decode<Q: Message + Default>(bytes: Bytes) -> Result<Q, Status> {
-    Q::decode(bytes).map_err(|error| {
-        Status::internal(format!(
-            "grpc: failed to unmarshal the received message: {error}"
-        ))
-    })
+    Q::decode(bytes).map_err(|error| malformed(&error))
+}
+
+/// The status of a request that can't be decoded.
+pub fn malformed(error: &DecodeError) -> Status {
+    Status::internal(format!(
+        "grpc: failed to unmarshal the received message: {error}"
+    ))
 }
 
 /// The codec for requests of type `Q` and responses of type `A`.

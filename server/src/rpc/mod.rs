@@ -36,7 +36,7 @@ mod router;
 mod slow;
 mod spans;
 
-pub use codec::{Codec, Received, Reply, decode};
+pub use codec::{Codec, Received, Reply, decode, malformed};
 pub use frames::{PREFIX_LEN, prefix};
 pub use handler::{
     Replies, ReplyStream, Request, Requests, Response, StreamRequest, StreamResponse, bidi_stream,

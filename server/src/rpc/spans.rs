@@ -1,7 +1,7 @@
 //! The span of a request, with etcd's name and attributes. Attributes contain keys, but never
 //! values, passwords or tokens.
 
-use crate::audit::is_read_only;
+use crate::audit::{decode_short_txn, is_read_only};
 use bytes::Bytes;
 use prost::Message;
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
@@ -9,9 +9,6 @@ use sternpost_telemetry::traces::{CallTrace, KeyValue};
 
 /// Longer keys are cut, which bounds the memory of the export queue and the size of a batch.
 const KEY_BYTES_MAX: usize = 512;
-/// A longer transaction gets no attributes: it may have too many operations to decode them on an
-/// RPC thread.
-const TXN_BYTES_MAX: usize = 64 << 10;
 
 /// Opens the span of a call's only request. It ends with the call.
 #[cold]
@@ -48,8 +45,13 @@ fn describe(path: &str, message: &Bytes) -> Option<(&'static str, Vec<KeyValue>)
             let end = key("range_end", &delete.range_end);
             ("delete_range", vec![key("range_begin", &delete.key), end])
         }
-        "KV/Txn" if message.len() > TXN_BYTES_MAX => ("txn", Vec::new()),
-        "KV/Txn" => ("txn", txn(&decode(message)?)),
+        "KV/Txn" => (
+            "txn",
+            decode_short_txn(message)
+                .as_ref()
+                .map(txn)
+                .unwrap_or_default(),
+        ),
         "KV/Compact" => {
             let compact: pb::CompactionRequest = decode(message)?;
             let physical = KeyValue::new("is_physical", compact.physical);

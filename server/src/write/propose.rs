@@ -266,7 +266,7 @@ impl Proposer {
             header: Some(header),
             verb: Some(verb),
         };
-        Ok((kind, Prepared::new(&command)))
+        Ok((kind, Prepared::new(command)))
     }
 
     /// The error for a proposal that was interrupted with an unknown outcome.

@@ -243,3 +243,54 @@ async fn huge_transactions_that_arrive_together_fit_into_the_limit() {
     assert!(answers.iter().any(Result::is_ok), "{answers:?}");
     check(&cluster, limit_mib, "after the burst");
 }
+
+/// Empty transactions, nested with these numbers of operations on each level.
+fn empty_txns(widths: &[usize]) -> pb::TxnRequest {
+    let nest = |inner, width: &usize| pb::TxnRequest {
+        success: vec![
+            pb::RequestOp {
+                request: Some(Request::RequestTxn(inner))
+            };
+            *width
+        ],
+        ..Default::default()
+    };
+    widths.iter().rfold(pb::TxnRequest::default(), nest)
+}
+
+/// No valid operation is smaller than an empty transaction. A member with more memory may accept
+/// more of them, and then the others must apply them too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_most_operations_of_a_message_fit_into_the_limit() {
+    let chains = |width| empty_txns(&[&[24, 24, width][..], &[1; 28]].concat());
+    let plan = Plan::new(Kind::Sternpost, 3).without_fsync();
+    let mut cluster = plan.flag("--election-timeout=5000").prepare();
+    for (nth, limit) in ["1GiB", "256MiB", "256MiB"].into_iter().enumerate() {
+        let variable = ("ETCD_STERNPOST_MEMORY_LIMIT".to_owned(), limit.into());
+        cluster.set_environment(nth, vec![variable]);
+        cluster.spawn(nth);
+    }
+    cluster.wait_healthy_all();
+    let (largest, largest_for_all) = (chains(22), chains(15));
+    for (nth, request) in [(0, &largest), (1, &largest_for_all)] {
+        let mut raw = RawGrpcClient::connect(cluster.endpoint(nth)).await;
+        raw.call("Txn", framed(request)).await.unwrap();
+    }
+    let invalid = pb::TxnRequest {
+        success: vec![pb::RequestOp::default(); 1_000_000],
+        ..Default::default()
+    };
+    for request in [largest, invalid] {
+        let refusal = cluster.client(1).kv.txn(request).await.unwrap_err();
+        assert_eq!(
+            refusal.message(),
+            "etcdserver: too many operations in txn request"
+        );
+    }
+    cluster.wait_equal().await;
+    check(&cluster, 256, "after the transactions");
+    cluster.kill_all();
+    (0..3).for_each(|nth| cluster.spawn(nth));
+    cluster.wait_healthy_all();
+    check(&cluster, 256, "after the replay");
+}

@@ -173,19 +173,19 @@ impl Translator {
 
 /// The request in an entry, or `None` if this version doesn't support it.
 pub fn decode_request(data: &Bytes) -> Option<InternalRaftRequest> {
-    match names::decode::<InternalRaftRequest>(data, &STRINGS) {
-        Ok(request) if request.request.is_some() => Some(request),
-        _ => deep_txn(data).or_else(|| {
-            Some(InternalRaftRequest {
+    txn_request(data).or_else(
+        || match names::decode::<InternalRaftRequest>(data, &STRINGS) {
+            Ok(request) if request.request.is_some() => Some(request),
+            _ => Some(InternalRaftRequest {
                 request: Some(Request::V2(bare_v2(data)?)),
                 ..InternalRaftRequest::default()
-            })
-        }),
-    }
+            }),
+        },
+    )
 }
 
-/// A transaction with more levels than prost decodes.
-fn deep_txn(data: &Bytes) -> Option<InternalRaftRequest> {
+/// The request if it is a transaction, which may be too deep or too large for prost's decoder.
+fn txn_request(data: &Bytes) -> Option<InternalRaftRequest> {
     let relayed: RelayedRequest = names::decode(data, &[&[100, 2]]).ok()?;
     let relayed_request::Request::Txn(txn) = relayed.request? else {
         return None;
@@ -193,7 +193,7 @@ fn deep_txn(data: &Bytes) -> Option<InternalRaftRequest> {
     Some(InternalRaftRequest {
         id: relayed.id,
         header: Some(relayed.header?),
-        request: Some(Request::Txn(decode_txn(txn)?)),
+        request: Some(Request::Txn(decode_txn(txn).ok()?)),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Finds the first key in an encoded request, which may be truncated.
 
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use sternpost_proto::delimited_fields;
 
 /// The key of a range, put or deletion, or the first key of a transaction. A lock has its name.
 pub(super) fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
@@ -9,9 +9,9 @@ pub(super) fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
     const NESTED_TXN: u32 = 4;
     match method {
         "Range" | "RangeStream" | "Put" | "DeleteRange" | "Lock" | "Unlock" => field(request, 1),
-        "Txn" => match fields(request).next()? {
+        "Txn" => match delimited_fields(request).next()? {
             (COMPARE, compare) => field(compare, COMPARED_KEY),
-            (_, operation) => match fields(operation).next()? {
+            (_, operation) => match delimited_fields(operation).next()? {
                 (NESTED_TXN, _) => None,
                 (_, request) => field(request, 1),
             },
@@ -21,21 +21,7 @@ pub(super) fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
 }
 
 fn field(message: &[u8], wanted: u32) -> Option<&[u8]> {
-    fields(message).find_map(|(number, bytes)| (number == wanted).then_some(bytes))
-}
-
-/// The fields that have a length, as far as they are present.
-fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
-    std::iter::from_fn(move || {
-        loop {
-            let (number, wire_type) = decode_key(&mut rest).ok()?;
-            if wire_type == WireType::LengthDelimited {
-                let length = decode_varint(&mut rest).ok()?.min(rest.len() as u64);
-                return Some((number, rest.split_off(..length as usize)?));
-            }
-            skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
-        }
-    })
+    delimited_fields(message).find_map(|(number, bytes)| (number == wanted).then_some(bytes))
 }
 
 #[cfg(test)]

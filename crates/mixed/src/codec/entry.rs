@@ -118,7 +118,7 @@ pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> anyhow::Resul
         return Ok(Payload::Membership(membership));
     }
     let unreadable = |error| anyhow!("entry {} can't be read: {error}", entry.index);
-    let own = Command::decode(relayed.command.clone()).map_err(unreadable)?;
+    let own = decode_command(&relayed.command).map_err(unreadable)?;
     if own.verb.is_some() {
         return Ok(Payload::Command(relayed.command));
     }
