@@ -91,8 +91,14 @@ fn measure(txn: &[u8], depth: usize, bytes: &mut usize, bytes_max: usize) {
             *bytes += size_of::<Compare>();
         } else if field == SUCCESS || field == FAILURE {
             *bytes += size_of::<RequestOp>();
-            for (_, nested) in delimited_fields(content).filter(|it| it.0 == NESTED) {
-                measure(nested, depth + 1, bytes, bytes_max);
+            let parts = delimited_fields(content).filter(|it| it.0 == NESTED);
+            for (nth, (_, part)) in parts.enumerate() {
+                if *bytes > bytes_max {
+                    return;
+                }
+                // Merging a further part reallocates the operations of the earlier ones.
+                *bytes += usize::from(nth > 0) * 2 * size_of::<RequestOp>();
+                measure(part, depth + 1, bytes, bytes_max);
             }
         }
     }
@@ -190,6 +196,13 @@ mod tests {
             assert_eq!(decoded_txn_bytes(&encoded, usize::MAX), bytes);
             assert!((301..500).contains(&decoded_txn_bytes(&encoded, 300)));
         }
+    }
+
+    #[test]
+    fn empty_parts_of_a_nested_transaction_count() {
+        let operation = [0x22, 0].repeat(50);
+        let txn = [&[0x12, 100], &operation[..]].concat();
+        assert!(decoded_txn_bytes(&txn, usize::MAX) > 50 * size_of::<RequestOp>());
     }
 
     /// The changes also produce repeated fields, unknown fields and wrong lengths.

@@ -16,11 +16,18 @@ use prost::Message as _;
 use sternpost_proto::{
     etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request},
     every_operation,
+    mvccpb::KeyValue,
 };
-use sternpost_storage::{EncodedResponse, Growth};
+use sternpost_storage::{EncodedResponse, Growth, ReadView};
 
 /// The values exist twice while the response is encoded.
 const COPIES: usize = 2;
+/// Until the response is encoded, each key is a struct in a list that may be half empty.
+const KEY_BYTES: usize = size_of::<KeyValue>();
+/// That list has room for at least four keys.
+const RANGE_BYTES: usize = 2 * KEY_BYTES;
+/// The smallest encoding of a key with its revisions.
+const ENCODED_KEY_BYTES_MIN: usize = 11;
 /// A response isn't measured if it can't exceed this fraction of the largest response.
 const UNMEASURED_DIVISOR: usize = 8;
 
@@ -68,7 +75,7 @@ fn written_bytes(txn: &pb::TxnRequest, ranges: &[pb::RangeRequest]) -> usize {
         return 0;
     }
     let puts = every_operation(txn).filter_map(|request| match request {
-        Request::RequestPut(put) => Some((&put.key, put.encoded_len())),
+        Request::RequestPut(put) => Some((&put.key, KEY_BYTES + put.encoded_len())),
         _ => None,
     });
     let mut puts: Vec<_> = puts.collect();
@@ -111,6 +118,19 @@ fn range_of(key: &Bytes, range_end: &Bytes) -> pb::RangeRequest {
         range_end: range_end.clone(),
         ..Default::default()
     }
+}
+
+/// Estimates the memory of a range's response beyond its `encoded_bytes`.
+fn overhead_bytes(view: &ReadView, range: &pb::RangeRequest, encoded_bytes: usize) -> usize {
+    let stored = match &range.range_end[..] {
+        [] => 1,
+        end => view.count_at_most(&range.key, end) as usize,
+    };
+    let limit = usize::try_from(range.limit).ok().filter(|it| *it > 0);
+    let keys = stored
+        .min(limit.unwrap_or(stored))
+        .min(encoded_bytes / ENCODED_KEY_BYTES_MIN);
+    RANGE_BYTES + keys * KEY_BYTES
 }
 
 impl Reader {
@@ -169,7 +189,7 @@ impl Reader {
                     let mut grow = |bytes| Growth::measure_up_to(bytes_max, all + bytes);
                     // The write reports its own errors.
                     let _ = view.encode_range(&in_key_order, &mut answer, &mut grow);
-                    all += answer.bytes();
+                    all += answer.bytes() + overhead_bytes(&view, &in_key_order, answer.bytes());
                 }
             }
             all
@@ -216,7 +236,7 @@ mod tests {
             let range = range_of(&key.into(), &end.into());
             assert_eq!(
                 written_bytes(&txn, &[range.clone(), range]),
-                2 * puts * 10,
+                2 * puts * (KEY_BYTES + 10),
                 "{key}..{end}"
             );
         }

@@ -244,8 +244,8 @@ async fn huge_transactions_that_arrive_together_fit_into_the_limit() {
     check(&cluster, limit_mib, "after the burst");
 }
 
-/// Empty transactions, nested with these numbers of operations on each level.
-fn empty_txns(widths: &[usize]) -> pb::TxnRequest {
+/// Copies of a transaction, nested with these numbers of operations on each level.
+fn nested(widths: &[usize], innermost: pb::TxnRequest) -> pb::TxnRequest {
     let nest = |inner, width: &usize| pb::TxnRequest {
         success: vec![
             pb::RequestOp {
@@ -255,14 +255,19 @@ fn empty_txns(widths: &[usize]) -> pb::TxnRequest {
         ],
         ..Default::default()
     };
-    widths.iter().rfold(pb::TxnRequest::default(), nest)
+    widths.iter().rfold(innermost, nest)
 }
 
 /// No valid operation is smaller than an empty transaction. A member with more memory may accept
 /// more of them, and then the others must apply them too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_most_operations_of_a_message_fit_into_the_limit() {
-    let chains = |width| empty_txns(&[&[24, 24, width][..], &[1; 28]].concat());
+    let chains = |width| {
+        nested(
+            &[&[24, 24, width][..], &[1; 28]].concat(),
+            Default::default(),
+        )
+    };
     let plan = Plan::new(Kind::Sternpost, 3).without_fsync();
     let mut cluster = plan.flag("--election-timeout=5000").prepare();
     for (nth, limit) in ["1GiB", "256MiB", "256MiB"].into_iter().enumerate() {
@@ -293,4 +298,36 @@ async fn the_most_operations_of_a_message_fit_into_the_limit() {
     (0..3).for_each(|nth| cluster.spawn(nth));
     cluster.wait_healthy_all();
     check(&cluster, 256, "after the replay");
+}
+
+/// A returned key of one byte takes thirty times its encoded size.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_most_ranges_of_a_message_fit_into_the_limit() {
+    let plan = Plan::new(Kind::Sternpost, 3)
+        .without_fsync()
+        .flag("--election-timeout=5000");
+    let cluster = plan.flag("--sternpost-memory-limit=256MiB").start();
+    let put = pb::PutRequest {
+        key: "a".into(),
+        ..Default::default()
+    };
+    cluster.client(0).kv.put(put).await.unwrap();
+    let range = pb::RangeRequest {
+        key: "a".into(),
+        ..Default::default()
+    };
+    let operation = pb::RequestOp {
+        request: Some(Request::RequestRange(range)),
+    };
+    let ranges = |count| {
+        let innermost = pb::TxnRequest {
+            success: vec![operation.clone(); count],
+            ..Default::default()
+        };
+        nested(&[21; 3], innermost)
+    };
+    cluster.client(0).kv.txn(ranges(11)).await.unwrap();
+    let refusal = cluster.client(0).kv.txn(ranges(21)).await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
+    check(&cluster, 256, "after the transactions");
 }
