@@ -6,15 +6,18 @@
 
 use crate::survey::{RESPONSE_TIMEOUT, Survey};
 use anyhow::anyhow;
+use http::{
+    Request, Response, StatusCode,
+    header::{AUTHORIZATION, HOST},
+};
 use std::{env, fs, io, path::Path, sync::OnceLock};
 use sternpost_config::Config;
 use sternpost_raft::roster::ListedMember;
-use sternpost_tls::{ClientFiles, TlsDialer};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use sternpost_tls::{ClientFiles, TlsDialer, fetch};
 
 /// Kubernetes mounts the pod's credentials here.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The intended size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,14 +100,14 @@ impl SizeSource {
     /// Only the StatefulSet has the first ordinal. Older roles allow only its subresource `scale`.
     async fn replicas(&self) -> io::Result<Size> {
         let response = self.request("").await?;
-        match response.split(' ').nth(1) {
-            Some("403") => parse_size(&self.request("/scale").await?),
+        match response.status() {
+            StatusCode::FORBIDDEN => parse_size(&self.request("/scale").await?),
             _ => parse_size(&response),
         }
     }
 
-    /// Requests the StatefulSet or a subresource, and returns the whole response.
-    async fn request(&self, subresource: &str) -> io::Result<String> {
+    /// Requests the StatefulSet or a subresource.
+    async fn request(&self, subresource: &str) -> io::Result<Response<String>> {
         let variable =
             |name| env::var(name).map_err(|_| io::Error::other(format!("{name} is not set")));
         let (host, port) = (
@@ -126,37 +129,32 @@ impl SizeSource {
         let dialer = dialer
             .as_ref()
             .map_err(|error| io::Error::other(error.to_string()))?;
-        // With HTTP/1.0, the body is everything up to the end of the connection.
-        let request = format!(
-            "GET /apis/apps/v1/namespaces/{}/statefulsets/{}{subresource} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {}\r\n\r\n",
+        let path = format!(
+            "/apis/apps/v1/namespaces/{}/statefulsets/{}{subresource}",
             fs::read_to_string(account.join("namespace"))?.trim(),
             self.stateful_set,
-            fs::read_to_string(account.join("token"))?.trim(),
         );
-        let mut stream = dialer.call(&authority).await?;
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        let mut response = String::new();
-        stream
-            .take(RESPONSE_BYTES_MAX)
-            .read_to_string(&mut response)
-            .await?;
-        Ok(response)
+        let token = fs::read_to_string(account.join("token"))?;
+        let request = Request::get(path)
+            .header(HOST, &authority)
+            .header(AUTHORIZATION, format!("Bearer {}", token.trim()));
+        fetch(dialer.call(&authority).await?, request, RESPONSE_BYTES_MAX).await
     }
 }
 
-fn parse_size(response: &str) -> io::Result<Size> {
-    let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    let object: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+fn parse_size(response: &Response<String>) -> io::Result<Size> {
+    let object: serde_json::Value = serde_json::from_str(response.body()).unwrap_or_default();
     match object["kind"] == "StatefulSet" || object["kind"] == "Scale" {
         // Kubernetes omits both numbers if they are 0.
         true => Ok(Size::Replicas {
             first: object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0),
             count: object["spec"]["replicas"].as_u64().unwrap_or(0),
         }),
-        false => Err(io::Error::other(
-            response.lines().next().unwrap_or("no response"),
-        )),
+        false => Err(io::Error::other(format!(
+            "{:?} {}",
+            response.version(),
+            response.status()
+        ))),
     }
 }
 
@@ -183,19 +181,24 @@ mod tests {
 
     #[test]
     fn an_error_is_not_zero_replicas() {
-        let parse = |status, body| parse_size(&format!("HTTP/1.0 {status}\r\n\r\n{body}"));
+        let parse = |status: u16, body: &str| {
+            parse_size(
+                &Response::builder()
+                    .status(status)
+                    .body(body.into())
+                    .unwrap(),
+            )
+        };
         assert_eq!(
-            parse("200 OK", r#"{"kind":"Scale","spec":{}}"#)
-                .unwrap()
-                .count(),
+            parse(200, r#"{"kind":"Scale","spec":{}}"#).unwrap().count(),
             0
         );
         let set = r#"{"kind":"StatefulSet","spec":{"replicas":3,"ordinals":{"start":1}}}"#;
         assert_eq!(
-            parse("200 OK", set).unwrap(),
+            parse(200, set).unwrap(),
             Size::Replicas { first: 1, count: 3 }
         );
-        let refused = parse("403 Forbidden", r#"{"kind":"Status"}"#).unwrap_err();
-        assert_eq!(refused.to_string(), "HTTP/1.0 403 Forbidden");
+        let refused = parse(403, r#"{"kind":"Status"}"#).unwrap_err();
+        assert_eq!(refused.to_string(), "HTTP/1.1 403 Forbidden");
     }
 }

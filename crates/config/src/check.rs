@@ -15,13 +15,13 @@ const REQUEST_SUGGESTED_MAX: usize = 10 << 20;
 /// The maximum election timeout. A longer timeout was most likely given in the wrong unit.
 const ELECTION_MAX: Duration = Duration::from_millis(50_000);
 
-/// Runs all checks that need neither disk nor network, and adds warnings to `notices`.
+/// Runs the other checks that need neither disk nor network, and adds warnings to `notices`.
 pub fn flags(
     config: &Config,
     given: &BTreeSet<String>,
     notices: &mut Vec<ConfigMessage>,
 ) -> Result<(), ConfigMessage> {
-    logging(config).map_err(invalid_config)?;
+    log_rotation(config).map_err(invalid_config)?;
     if config.discovery_fallback == "proxy" {
         return Err(invalid_config(
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
@@ -79,7 +79,8 @@ fn sampling_rate(config: &Config) -> Option<ConfigMessage> {
     })
 }
 
-fn logging(config: &Config) -> Result<(), String> {
+/// The first checks. Unlike those of [`flags`], each concerns one value.
+pub fn logging(config: &Config) -> Result<(), String> {
     match config.logger.as_str() {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
@@ -97,6 +98,10 @@ fn logging(config: &Config) -> Result<(), String> {
             "--log-outputs: multi logoutput for \"default\" is not supported yet".to_owned(),
         );
     }
+    Ok(())
+}
+
+fn log_rotation(config: &Config) -> Result<(), String> {
     if config.enable_log_rotation
         && (config.log_outputs.len() > 1 || config.log_outputs.iter().any(|one| is_stream(one)))
     {

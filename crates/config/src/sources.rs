@@ -40,6 +40,8 @@ pub enum EarlyExit {
         notices: Vec<ConfigMessage>,
         /// The error.
         why: ConfigMessage,
+        /// Whether one value is invalid by itself, so that no further setting can correct it.
+        is_bad_value: bool,
     },
 }
 
@@ -69,11 +71,15 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
             .line(line)
             .and_then(|()| reader.environment(environment).map_err(FlagError::Invalid)),
     };
-    let checked = read.and_then(|()| {
+    let values = read.and_then(|()| {
         reader
             .config
             .set_gates(&reader.gates)
             .map_err(FlagError::Invalid)?;
+        check::logging(&reader.config).map_err(|why| FlagError::Invalid(invalid_config(why)))
+    });
+    let is_bad_value = values.is_err();
+    let checked = values.and_then(|()| {
         check::flags(&reader.config, &reader.given, &mut reader.notices).map_err(FlagError::Invalid)
     });
     // Without `--initial-cluster`, the member forms a cluster of one. This default doesn't apply if
@@ -97,6 +103,7 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
             config: Box::new(derived(reader.config)),
             notices: reader.notices,
             why,
+            is_bad_value,
         }),
     }
 }
@@ -170,6 +177,7 @@ fn unexpected_argument(word: &str) -> EarlyExit {
     EarlyExit::Refuse {
         config: Box::default(),
         notices: Vec::new(),
+        is_bad_value: false,
         why: invalid_config(format!(
             "{word:?} is not a valid flag; `sternpost help` lists the commands"
         )),

@@ -28,7 +28,7 @@ async function postOnce(method, request, signal) {
   const headers = { "sternpost-console": "1", ...(token && { authorization: token }) };
   const response = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(request), signal });
   if (response.ok) return response;
-  if (response.status === 413) throw new Error("The request is too large for the reverse proxy: raise its limit for request bodies.");
+  if (response.status === 413) throw new RangeError("The request is too large for the reverse proxy: raise its limit for request bodies.");
   const failure = await response.json().catch(() => ({}));
   throw new Error((failure.error?.message ?? failure.message) || `HTTP status ${response.status}`);
 }

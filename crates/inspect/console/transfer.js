@@ -74,7 +74,8 @@ async function inBatches(items, send) {
       await send(batch, done);
       done += batch.length;
     } catch (error) {
-      if (batch.length === 1 || !/too many operations|too large/.test(messageOf(error))) throw error;
+      const isTooLarge = error instanceof RangeError || /etcdserver: .*(too many operations|too large)/.test(messageOf(error));
+      if (batch.length === 1 || !isTooLarge) throw error;
       keysMax = batch.length >> 1;
     }
   }

@@ -21,6 +21,7 @@ mod address;
 mod bundle;
 mod dial;
 mod expiry;
+mod fetch;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "only tests use it")]
 pub mod fuzz;
@@ -51,6 +52,7 @@ pub mod testing;
 mod tests;
 
 pub use expiry::ExpiryGauges;
+pub use fetch::fetch;
 pub use incoming::TlsAcceptor;
 pub use movable::{MovableSocket, Socket};
 pub use outgoing::{ClientFiles, HandshakeError, TlsDialer};

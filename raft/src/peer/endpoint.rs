@@ -153,10 +153,10 @@ impl Endpoint {
             ));
         }
         if caller.cluster_id != cluster_id {
-            return refused(format!(
+            return Err(PeerError::OtherCluster(format!(
                 "cluster ID mismatch: the caller is in cluster {:x}, this member in {cluster_id:x}",
                 caller.cluster_id
-            ));
+            )));
         }
         if caller.to != member_id {
             return refused(format!(

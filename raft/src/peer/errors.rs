@@ -2,13 +2,15 @@
 
 use super::transport::{FOREIGN_SERVER, Incoming, PeerError};
 use futures_util::StreamExt as _;
-use std::error::Error as _;
+use std::{error::Error as _, iter::successors};
 use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 
 /// The metadata key that is set if a call is refused because the caller was permanently removed.
 /// The status code alone can't show this, because a proxy between members may refuse a call with
 /// the same code.
 const REMOVED: &str = "sternpost-removed";
+/// The metadata key that is set if the caller belongs to another cluster.
+const OTHER_CLUSTER: &str = "sternpost-other-cluster";
 
 /// Whether another member has refused a call because this member was permanently removed.
 fn is_removal_error(refusal: &Status) -> bool {
@@ -18,23 +20,30 @@ fn is_removal_error(refusal: &Status) -> bool {
 impl From<PeerError> for Status {
     fn from(error: PeerError) -> Self {
         let code = match &error {
-            PeerError::Refused(_) | PeerError::ForeignServer => Code::FailedPrecondition,
+            PeerError::Refused(_) | PeerError::OtherCluster(_) | PeerError::ForeignServer => {
+                Code::FailedPrecondition
+            }
             PeerError::Removed => Code::PermissionDenied,
             PeerError::TimedOut => Code::DeadlineExceeded,
             PeerError::Unreachable(_) | PeerError::Broken(_) => Code::Unavailable,
         };
-        let is_removed = error == PeerError::Removed;
+        let marker = match error {
+            PeerError::Removed => Some(REMOVED),
+            PeerError::OtherCluster(_) => Some(OTHER_CLUSTER),
+            _ => None,
+        };
         let text = match error {
-            PeerError::Refused(text) | PeerError::Unreachable(text) | PeerError::Broken(text) => {
-                text
-            }
+            PeerError::Refused(text)
+            | PeerError::OtherCluster(text)
+            | PeerError::Unreachable(text)
+            | PeerError::Broken(text) => text,
             PeerError::ForeignServer => FOREIGN_SERVER.to_owned(),
             PeerError::Removed | PeerError::TimedOut => error.to_string(),
         };
         let mut status = Self::new(code, text);
-        if is_removed {
+        if let Some(marker) = marker {
             let metadata = status.metadata_mut();
-            metadata.insert(REMOVED, MetadataValue::from_static("true"));
+            metadata.insert(marker, MetadataValue::from_static("true"));
         }
         status
     }
@@ -46,9 +55,11 @@ impl From<Status> for PeerError {
             return Self::Removed;
         }
         let text = with_causes(&status);
-        // etcd responds in HTTP/1.1, whose status line reads as an oversized HTTP/2 frame. Older
-        // versions of etcd have a gRPC server on the peer port.
-        if text.contains("frame with invalid size") || text.contains("unknown service sternpost.") {
+        if status.metadata().contains_key(OTHER_CLUSTER) {
+            return Self::OtherCluster(text);
+        }
+        // Older versions of etcd have a gRPC server on the peer port.
+        if is_http1_response(&status) || text.contains("unknown service sternpost.") {
             return Self::ForeignServer;
         }
         match status.code() {
@@ -60,6 +71,13 @@ impl From<Status> for PeerError {
             _ => Self::Broken(format!("{:?}: {text}", status.code())),
         }
     }
+}
+
+/// etcd responds in HTTP/1.1, whose status line reads as an oversized HTTP/2 frame.
+fn is_http1_response(status: &Status) -> bool {
+    successors(status.source(), |cause| (*cause).source())
+        .filter_map(|cause| cause.downcast_ref::<h2::Error>())
+        .any(|error| error.reason() == Some(h2::Reason::FRAME_SIZE_ERROR))
 }
 
 /// The message of a status with all its causes. The message alone may report only a broken
@@ -85,6 +103,16 @@ pub(super) fn incoming<T: Send + 'static>(streaming: Streaming<T>) -> Incoming<'
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_kind_of_a_failure_does_not_depend_on_its_text() {
+        let other = PeerError::OtherCluster("any text".into());
+        assert_eq!(PeerError::from(Status::from(other.clone())), other);
+        let oversized = Status::from_error(h2::Error::from(h2::Reason::FRAME_SIZE_ERROR).into());
+        assert_eq!(PeerError::from(oversized), PeerError::ForeignServer);
+        let quoted = PeerError::from(Status::internal("frame with invalid size"));
+        assert_ne!(quoted, PeerError::ForeignServer);
+    }
 
     #[test]
     fn a_refusal_by_a_proxy_does_not_count_as_removal() {

@@ -146,7 +146,7 @@ pub(crate) struct Peer {
     urls: Vec<String>,
     peers: Peers,
     /// The last error of this peer that was logged; empty while the peer is responding.
-    last_error: Mutex<String>,
+    last_error: Mutex<Option<PeerError>>,
     /// The entry that the peer needed when a stream was last ended for its lag.
     lagging_at: Mutex<Option<u64>>,
     observer: Arc<dyn Observer>,
@@ -176,16 +176,17 @@ impl Peer {
     /// Logs an error and converts it for openraft. If the member can't be reached or refuses the
     /// call, the converted error makes openraft back off before it retries.
     fn failure(&self, error: &PeerError) -> Failure {
-        self.log_status(&error.to_string());
+        self.log_status(Some(error));
         let text = || AnyError::error(format!("member {:x}: {error}", self.id));
         match error {
             PeerError::Removed => {
                 self.observer.removed();
                 Unreachable::new(&text()).into()
             }
-            PeerError::Unreachable(_) | PeerError::Refused(_) | PeerError::ForeignServer => {
-                Unreachable::new(&text()).into()
-            }
+            PeerError::Unreachable(_)
+            | PeerError::Refused(_)
+            | PeerError::OtherCluster(_)
+            | PeerError::ForeignServer => Unreachable::new(&text()).into(),
             PeerError::Broken(_) | PeerError::TimedOut => NetworkError::new(&text()).into(),
         }
     }
@@ -199,12 +200,12 @@ impl Peer {
     ) -> Result<T, Failure> {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(answer)) => {
-                self.log_status("");
+                self.log_status(None);
                 Ok(answer)
             }
             Ok(Err(error)) => Err(self.failure(&error)),
             Err(_elapsed) => {
-                self.log_status("no answer in time");
+                self.log_status(Some(&PeerError::TimedOut));
                 Err(Timeout {
                     action,
                     id: self.own,
@@ -216,17 +217,18 @@ impl Peer {
         }
     }
 
-    /// Logs this peer's error if it differs from the last error logged. An empty `text` means that
-    /// the peer is responding.
-    fn log_status(&self, text: &str) {
+    /// Logs this peer's error if it differs from the last error logged. `None` means that the peer
+    /// is responding.
+    fn log_status(&self, error: Option<&PeerError>) {
         let mut last_error = self.last_error.lock();
-        if *last_error == text || self.id == VIRTUAL_VOTER {
+        if last_error.as_ref() == error || self.id == VIRTUAL_VOTER {
             return;
         }
         let (member, purpose) = (format!("{:x}", self.id), self.purpose);
-        if text.is_empty() {
+        let text = error.map(PeerError::to_string);
+        if error.is_none() {
             tracing::info!(member, ?purpose, "peer is responding again");
-        } else if text.contains("cluster ID mismatch") {
+        } else if matches!(error, Some(PeerError::OtherCluster(_))) {
             tracing::error!(
                 member,
                 error = text,
@@ -237,7 +239,7 @@ impl Peer {
         } else {
             tracing::warn!(member, ?purpose, error = text, "peer does not respond");
         }
-        text.clone_into(&mut last_error);
+        *last_error = error.cloned();
     }
 
     fn read<M, T: Convert<M>>(&self, message: M) -> Result<T, Failure> {

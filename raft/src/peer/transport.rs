@@ -123,8 +123,10 @@ pub enum PeerError {
     /// There was no answer in time.
     #[error("no answer in time")]
     TimedOut,
-    /// The member refuses the call: the cluster ID, the member ID or the protocol version does not
-    /// match.
+    /// The member belongs to another cluster.
+    #[error("refused: {0}")]
+    OtherCluster(String),
+    /// The member refuses the call, for example because its ID or the protocol version differs.
     #[error("refused: {0}")]
     Refused(String),
     /// The server at the peer URL doesn't speak our peer protocol.

@@ -292,7 +292,7 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
         }
     };
     let refusal = |error: PeerError| match error {
-        PeerError::Refused(text) => text,
+        PeerError::Refused(text) | PeerError::OtherCluster(text) => text,
         other => panic!("{other}"),
     };
     let known = Caller::new(harness::CLUSTER, 2, 1);
@@ -306,6 +306,7 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
     assert!(refusal(vote).starts_with("cluster ID mismatch"));
     assert!(members.is_ok());
     let (vote, members) = with_timeout(call(Caller::new(8, 2, 1))).await;
+    assert!(matches!(vote, PeerError::OtherCluster(_)));
     assert!(refusal(vote).starts_with("cluster ID mismatch"));
     assert!(refusal(members.unwrap_err()).starts_with("cluster ID mismatch"));
     let (vote, _) = with_timeout(call(Caller::new(harness::CLUSTER, 2, 3))).await;

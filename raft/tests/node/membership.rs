@@ -62,7 +62,7 @@ async fn a_learner_is_added_and_permanently_removed() {
     node.read_index().await.unwrap();
     let admitted = |cluster| node.endpoint().admit(&Caller::new(cluster, 2, 1));
     assert_eq!(admitted(nodes::identity().cluster_id), Ok(()));
-    assert!(matches!(admitted(99), Err(PeerError::Refused(_))));
+    assert!(matches!(admitted(99), Err(PeerError::OtherCluster(_))));
 
     let gone = MembershipChange::Remove { id: 2 };
     node.change_membership(gone.clone()).await.unwrap();

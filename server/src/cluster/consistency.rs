@@ -16,7 +16,7 @@ use sternpost_proto::{
     internal::{AlarmChange, HashKvRequest, command::Verb, duties_client::DutiesClient},
 };
 use sternpost_raft::peer::MemberConnection;
-use sternpost_storage::{HashKv, ReadView, Rejection};
+use sternpost_storage::{HashKv, ReadView};
 use tokio::time::{interval, timeout};
 
 /// How long a member may take to hash all its data. A gigabyte takes a few seconds.
@@ -25,6 +25,9 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often, and at which interval, a member is asked for a revision that it hasn't applied yet.
 const LAG_ATTEMPTS: usize = 10;
 const LAG_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How etcd's peer port refuses such a revision. It has no error codes.
+const ETCD_FUTURE_REVISION: &str = "required revision is a future revision";
 
 /// The term of a proposal that is valid under any leader.
 const ANY_TERM: u64 = 0;
@@ -229,22 +232,24 @@ impl ConsistencyChecker {
         let mut has_caught_up = false;
         for _ in 0..LAG_ATTEMPTS {
             let answer = match member.etcd_member(id) {
-                Some(etcd) => etcd
-                    .hash_kv(revision)
-                    .await
-                    .map_err(|error| error.to_string()),
+                Some(etcd) => etcd.hash_kv(revision).await.map_err(|error| {
+                    error
+                        .to_string()
+                        .ends_with(ETCD_FUTURE_REVISION)
+                        .then_some(ApiError::FutureRev)
+                }),
                 None => {
                     let answer =
                         client.hash_kv(self.prober.request(id, HashKvRequest { revision }));
                     let answer = answer.await.map(tonic::Response::into_inner);
-                    answer.map_err(|status| status.message().to_owned())
+                    answer.map_err(|status| ApiError::from_status(&status))
                 }
             };
             match answer {
                 Ok(found) => {
                     return (found.compact_revision == own.compact_revision).then_some(found.hash);
                 }
-                Err(text) if !text.ends_with(&Rejection::FutureRevision.to_string()) => {
+                Err(error) if error != Some(ApiError::FutureRev) => {
                     return None;
                 }
                 // The same entries have led to fewer revisions there.

@@ -73,6 +73,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
             mut config,
             notices,
             why,
+            ..
         }) => {
             start_error_log(&mut config);
             report::notices(&notices);

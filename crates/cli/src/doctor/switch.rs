@@ -125,20 +125,17 @@ fn flags(arguments: Option<&[String]>) -> Result<Vec<String>, String> {
             .filter(|it| it.starts_with("--"))
             .collect()),
         Err(EarlyExit::Usage(why) | EarlyExit::Print(why)) => Err(why),
-        Err(EarlyExit::Refuse { why, .. }) => {
+        Err(EarlyExit::Refuse {
+            why, is_bad_value, ..
+        }) => {
             let why = why.field.map_or(why.text, |(_, value)| value);
-            // An error about one value begins with its flag. Other errors concern combinations,
-            // which etcd's variables may complete.
-            match why
-                .split(' ')
-                .next()
-                .is_some_and(|it| it.starts_with("--") && it.ends_with(':'))
-            {
-                true => Err(why),
-                false => Ok(vec![format!(
-                    "without its variables, the command line is invalid: {why}"
-                )]),
+            if is_bad_value {
+                return Err(why);
             }
+            // etcd's variables may complete the combination of flags.
+            Ok(vec![format!(
+                "without its variables, the command line is invalid: {why}"
+            )])
         }
     }
 }
@@ -186,7 +183,7 @@ async fn hashes(cluster: &RemoteCluster, members: &[CheckedMember]) -> Option<Fi
             "switch-hashes",
             CLUSTER,
             &format!("The members hold different data at revision {revision}."),
-            "Find the odd member with `etcdctl endpoint hashkv --cluster`, and replace it.",
+            "Find the member whose hash differs with `etcdctl endpoint hashkv --cluster`, and replace it.",
         )
     })
 }
@@ -216,6 +213,8 @@ mod tests {
         }
         let check = |flag: &str| flags(Some(&[flag.to_owned()]));
         assert!(check("--proxy=on").unwrap_err().contains("proxy"));
+        assert!(check("--logger=capnslog").unwrap_err().contains("removed"));
+        assert!(check("--heartbeat-interval=900").unwrap()[0].contains("without its variables"));
         assert!(check("--max-snapshots=3").unwrap()[0].contains("--max-snapshots"));
         assert!(check("--config-file=/a").unwrap()[0].contains("not visible"));
     }

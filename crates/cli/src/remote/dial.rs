@@ -1,12 +1,10 @@
 //! Opens connections to client URLs, and fetches HTTP pages.
 
 use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::{Request, Response, client::conn::http1, header::HOST};
-use hyper_util::rt::TokioIo;
+use http::{Request, Response, header::HOST};
 use std::{io, time::Duration};
 use sternpost_raft::peer::{Connection, Dial};
-use sternpost_tls::{ClientFiles, HandshakeError, TlsDialer};
+use sternpost_tls::{ClientFiles, HandshakeError, TlsDialer, fetch};
 use tokio::{net::UnixStream, time::timeout};
 
 /// etcd's metrics take less than 1 MiB.
@@ -46,23 +44,11 @@ impl Dialer {
         path: &str,
         limit: Duration,
     ) -> io::Result<Response<String>> {
-        let socket = TokioIo::new(self.connect(&self.pages, url).await?);
+        let socket = self.connect(&self.pages, url).await?;
         let host = url.split_once("://").filter(|it| it.0.starts_with("http"));
         let host = host.map_or("localhost", |it| it.1.trim_end_matches('/'));
-        let exchange = async {
-            let request = Request::get(path).header(HOST, host).body(String::new())?;
-            let (mut sender, connection) = http1::handshake(socket).await?;
-            // The task ends when the sender and the body are dropped.
-            tokio::spawn(connection);
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, PAGE_BYTES_MAX)
-                .collect()
-                .await?
-                .to_bytes();
-            let text = String::from_utf8_lossy(&body).into_owned();
-            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Response::from_parts(head, text))
-        };
-        timeout(limit, exchange).await?.map_err(io::Error::other)
+        let request = Request::get(path).header(HOST, host);
+        timeout(limit, fetch(socket, request, PAGE_BYTES_MAX)).await?
     }
 
     /// Whether the server at an `http://` URL answers a TLS handshake. Sends no credentials.

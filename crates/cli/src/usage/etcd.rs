@@ -31,7 +31,8 @@ pub async fn count(endpoint: &Endpoint<'_>, prefix: &[u8]) -> Result<UsageRespon
                 request.revision = 0;
                 continue;
             }
-            Err(RemoteError::Failed(why)) if why.contains("large") && request.limit > 1 => {
+            // The page may have been too large or too slow.
+            Err(RemoteError::Failed(_)) if request.limit > 1 => {
                 request.limit = 1;
                 continue;
             }
