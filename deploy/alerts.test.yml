@@ -151,6 +151,15 @@ tests:
       - *quiet
       - <<: *firing
         exp_samples: [{labels: '{alertname="DataDamaged"}', value: 1}]
+  - name: the disk of the audit log fills
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'sternpost_audit_lost_lines_total{job="etcd",instance="a"}', values: 0x60 1+1x120}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples: [{labels: '{alertname="AuditLinesLost"}', value: 1}]
   - name: the pods of another cluster return
     interval: 1m
     input_series:

@@ -111,6 +111,13 @@ groups:
           summary: The scrub has found corrupt data on the disk of {{ $labels.instance }}.
           description: Replace the member before a second one is damaged.
           runbook_url: docs/operating/runbook.md#datadamaged
+      - alert: AuditLinesLost
+        expr: increase(sternpost_audit_lost_lines_total{job="etcd"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The audit log of {{ $labels.instance }} drops lines.
+          description: Its disk is full or too slow, so calls leave no record.
+          runbook_url: docs/operating/runbook.md#auditlineslost
       - alert: TwoClusters
         expr: max by (job) (sternpost_membership_conflicts{job="etcd"}) > 0
         for: 5m
@@ -317,7 +324,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the space quota is used.'
+          summary: '{{ $value | humanizePercentage }} of the space quota is used on {{ $labels.instance }}.'
           description: At 100% all writes are rejected. Compact old revisions (--auto-compaction-retention), delete keys, or raise --quota-backend-bytes.
           runbook_url: docs/operating/runbook.md#quotanearlyused
       - alert: QuotaFullSoon

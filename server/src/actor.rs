@@ -117,6 +117,8 @@ impl Actor {
     pub fn audit(&self, what: impl FnOnce() -> Value, code: Code) {
         if let Self::Client(client) = self
             && let Some(audit_context) = &client.audit
+            // These calls watch while they wait. A line would look as if they had succeeded.
+            && !matches!(audit_context.method.rsplit('/').next(), Some("Lock" | "Campaign"))
         {
             audit_context.write_line(what(), code, None);
         }

@@ -2,6 +2,7 @@
 //! tests the console's pages.
 
 mod access;
+mod audit;
 mod command_line;
 mod console;
 mod console_reads;

@@ -68,6 +68,8 @@ families! {
         build: gauges("sternpost_build_info", &["version"]);
         /// 1 if this member can't write, because a disk is full or doesn't respond.
         is_stuck: gauge("sternpost_member_stuck");
+        /// Lines of the audit log that were dropped, because its disk is full or too slow.
+        audit_lost_lines: counter("sternpost_audit_lost_lines_total");
         /// The used share of each quota of `sternpost limit`, in percent.
         prefix_quotas: gauges("sternpost_prefix_quota_used_percent", &["prefix", "kind"]);
         /// The toolchain of this server, as a label.

@@ -2,7 +2,7 @@
 
 use super::Audit;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::{
     fmt,
     net::SocketAddr,
@@ -65,6 +65,15 @@ impl AuditContext {
             put("took_us", micros.into());
         }
         self.audit.write(format!("{}\n", Value::Object(line)));
+    }
+}
+
+impl Drop for AuditContext {
+    /// Records a change after the end of the call, such as the removal of a lock's waiter.
+    fn drop(&mut self) {
+        if !self.result.get_mut().is_empty() {
+            self.write_line(json!({ "after_call": true }), Code::Ok, None);
+        }
     }
 }
 

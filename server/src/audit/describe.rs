@@ -8,12 +8,19 @@ use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 use sternpost_proto::sternpostpb::{
     BrowseRequest, ChangeLimitsRequest, HistoryRequest, LimitRule, SearchRequest,
 };
-use sternpost_proto::{decode_txn, decoded_txn_bytes, delimited_fields};
+use sternpost_proto::{
+    decode_txn, decoded_txn_bytes, delimited_fields,
+    v3electionpb::ResignRequest,
+    v3lockpb::{LockRequest, UnlockRequest},
+};
 
-/// Longer keys are truncated.
+/// Longer keys and names are truncated.
 const KEY_BYTES_MAX: usize = 1 << 10;
-/// At most this many operations of a transaction are listed, starting with the first.
-const OPERATIONS_MAX: usize = 64;
+/// At most this many operations of a transaction are listed, starting with the first. That is both
+/// branches at the default of `--max-txn-ops`.
+const OPERATIONS_MAX: usize = 256;
+/// The list also ends once its keys have this size.
+const LISTED_BYTES_MAX: usize = 64 << 10;
 /// A request that is larger in decoded form, with thousands of operations, is logged by size only.
 /// Decoding it again would block an RPC thread.
 const DECODED_BYTES_MAX: usize = 512 << 10;
@@ -62,7 +69,7 @@ pub fn describe_request(method: &str, message: &Bytes) -> Value {
         _ if method.starts_with("/etcdserverpb.Cluster/") => describe_member_call(name, message),
         _ if method.starts_with("/etcdserverpb.Auth/") => describe_auth_call(name, message),
         _ if method.starts_with("/sternpostpb.Inspect/") => describe_inspect_call(name, message),
-        _ => Value::Null,
+        _ => describe_lock_call(name, message),
     }
 }
 
@@ -97,6 +104,21 @@ fn text(key: &[u8]) -> String {
     format!("{}{rest}", shown.escape_ascii())
 }
 
+/// A login needs no credentials, so anyone could fill the log with long names.
+fn shortened(mut name: String) -> String {
+    if name.len() > KEY_BYTES_MAX {
+        name.replace_range(name.floor_char_boundary(KEY_BYTES_MAX).., "...");
+    }
+    name
+}
+
+fn urls(urls: Vec<String>) -> Value {
+    urls.into_iter()
+        .take(OPERATIONS_MAX)
+        .map(shortened)
+        .collect()
+}
+
 fn span(key: &[u8], range_end: &[u8]) -> Value {
     match range_end {
         [] => json!({ "key": text(key) }),
@@ -114,7 +136,7 @@ fn describe_put(put: &pb::PutRequest) -> Value {
 /// Lists the operations of both branches; nested transactions follow their parents.
 fn describe_txn(txn: &pb::TxnRequest) -> Value {
     let (mut operations, mut open, mut all) = (Vec::new(), vec![txn], 0);
-    let mut next = 0;
+    let (mut next, mut bytes) = (0, 0);
     while let Some(txn) = open.get(next).copied() {
         next += 1;
         for operation in txn.success.iter().chain(&txn.failure) {
@@ -131,12 +153,29 @@ fn describe_txn(txn: &pb::TxnRequest) -> Value {
                 None => continue,
             };
             all += 1;
-            if operations.len() < OPERATIONS_MAX {
+            if operations.len() < OPERATIONS_MAX && bytes < LISTED_BYTES_MAX {
+                let length = |field| what[field].as_str().map_or(0, str::len);
+                bytes += length("key") + length("range_end");
                 operations.push(json!({ kind: what }));
             }
         }
     }
     json!({ "operations": all, "first": operations })
+}
+
+/// Locks and elections. The messages of each arm begin with the same fields.
+fn describe_lock_call(name: &str, message: &Bytes) -> Value {
+    match name {
+        "Lock" | "Campaign" => decode_with(
+            message,
+            |lock: LockRequest| json!({ "name": text(&lock.name), "lease": lock.lease }),
+        ),
+        "Unlock" => decode_with(message, |unlock: UnlockRequest| span(&unlock.key, b"")),
+        "Proclaim" | "Resign" => decode_with(message, |resign: ResignRequest| {
+            span(&resign.leader.unwrap_or_default().key, b"")
+        }),
+        _ => Value::Null,
+    }
 }
 
 fn describe_inspect_call(name: &str, message: &Bytes) -> Value {
@@ -176,11 +215,11 @@ fn describe_member_call(name: &str, message: &Bytes) -> Value {
     match name {
         "MemberAdd" => decode_with(
             message,
-            |add: pb::MemberAddRequest| json!({ "peer_urls": add.peer_ur_ls, "learner": add.is_learner }),
+            |add: pb::MemberAddRequest| json!({ "peer_urls": urls(add.peer_ur_ls), "learner": add.is_learner }),
         ),
         "MemberUpdate" => decode_with(
             message,
-            |update: pb::MemberUpdateRequest| json!({ "member": format!("{:x}", update.id), "peer_urls": update.peer_ur_ls }),
+            |update: pb::MemberUpdateRequest| json!({ "member": format!("{:x}", update.id), "peer_urls": urls(update.peer_ur_ls) }),
         ),
         "MemberRemove" | "MemberPromote" => decode_with(
             message,
@@ -196,22 +235,22 @@ fn describe_auth_call(name: &str, message: &Bytes) -> Value {
         "Authenticate" | "UserAdd" | "UserGet" | "UserDelete" | "UserChangePassword" => {
             decode_with(
                 message,
-                |user: pb::AuthUserGetRequest| json!({ "user": user.name }),
+                |user: pb::AuthUserGetRequest| json!({ "user": shortened(user.name) }),
             )
         }
         "UserGrantRole" | "UserRevokeRole" => decode_with(
             message,
-            |grant: pb::AuthUserGrantRoleRequest| json!({ "user": grant.user, "role": grant.role }),
+            |grant: pb::AuthUserGrantRoleRequest| json!({ "user": shortened(grant.user), "role": shortened(grant.role) }),
         ),
         "RoleAdd" | "RoleGet" | "RoleDelete" => decode_with(
             message,
-            |role: pb::AuthRoleGetRequest| json!({ "role": role.role }),
+            |role: pb::AuthRoleGetRequest| json!({ "role": shortened(role.role) }),
         ),
         "RoleGrantPermission" => {
             decode_with(message, |grant: pb::AuthRoleGrantPermissionRequest| {
                 let permission = grant.perm.unwrap_or_default();
                 let mut what = span(&permission.key, &permission.range_end);
-                what["role"] = grant.name.into();
+                what["role"] = shortened(grant.name).into();
                 what["permission"] = permission.perm_type().as_str_name().into();
                 what
             })
@@ -219,7 +258,7 @@ fn describe_auth_call(name: &str, message: &Bytes) -> Value {
         "RoleRevokePermission" => {
             decode_with(message, |revoke: pb::AuthRoleRevokePermissionRequest| {
                 let mut what = span(&revoke.key, &revoke.range_end);
-                what["role"] = revoke.role.into();
+                what["role"] = shortened(revoke.role).into();
                 what
             })
         }

@@ -5,7 +5,7 @@ use serde_json::json;
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -32,13 +32,18 @@ impl LogFile {
     pub(super) fn open(path: PathBuf, bytes_max: u64) -> io::Result<Self> {
         let file = append(&path)?;
         let bytes = file.metadata()?.len();
+        let mut last = [b'\n'];
+        if bytes > 0 {
+            // A file that may only be written counts as complete.
+            let _ = File::open(&path).and_then(|it| it.read_exact_at(&mut last, bytes - 1));
+        }
         Ok(Self {
             path,
             bytes_max,
             file,
             bytes,
             lost: 0,
-            is_torn: false,
+            is_torn: last != [b'\n'],
             is_gone: false,
         })
     }
@@ -75,7 +80,7 @@ impl LogFile {
                 (self.lost, self.is_torn) = (0, false);
             }
             Err(error) => {
-                if !self.is_torn {
+                if !self.is_torn || self.lost == 0 {
                     let path = self.path.display();
                     tracing::error!(
                         "audit log: cannot write {path}: {error}; calls continue, but their lines \
@@ -114,8 +119,10 @@ impl LogFile {
     /// Gives the full file the suffix `.1` and opens a new file with `open`. If either step fails,
     /// the old file stays in use under its original name.
     fn rotate(&mut self, open: impl Fn(&Path) -> io::Result<File>) {
-        for number in (1..KEPT_FILES).rev() {
-            // A file with this number may not exist yet.
+        // Only up to the first gap, or repeated failures would push out all old files.
+        let gap = (1..KEPT_FILES).find(|number| !rotated_path(&self.path, *number).exists());
+        for number in (1..gap.unwrap_or(KEPT_FILES)).rev() {
+            // If the directory allows no renaming, the next step reports that.
             let _ = fs::rename(
                 rotated_path(&self.path, number),
                 rotated_path(&self.path, number + 1),
@@ -159,6 +166,21 @@ fn rotated_path(path: &Path, number: u32) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restart_and_failed_rotations_damage_no_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        fs::write(&path, "torn").unwrap();
+        fs::write(rotated_path(&path, 1), "old").unwrap();
+        let mut log = LogFile::open(path.clone(), 100).unwrap();
+        for _ in 0..KEPT_FILES {
+            log.rotate(|_| Err(io::ErrorKind::ResourceBusy.into()));
+        }
+        log.write("line\n", 1, 0);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "torn\nline\n");
+        assert_eq!(fs::read_to_string(rotated_path(&path, 2)).unwrap(), "old");
+    }
 
     #[test]
     fn a_deleted_file_is_created_again() {

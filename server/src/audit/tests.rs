@@ -16,6 +16,10 @@ fn audit_context(audit: &Arc<Audit>, method: &str) -> AuditContext {
     }
 }
 
+fn counter() -> IntCounter {
+    IntCounter::new("lost", "Lost lines.").unwrap()
+}
+
 /// Parses all lines of a log that is completely written.
 fn lines(path: &std::path::Path) -> Vec<Value> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -28,7 +32,7 @@ fn lines(path: &std::path::Path) -> Vec<Value> {
 fn audit_line_has_caller_and_request_but_no_value() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit");
-    let audit = Audit::start(path.clone(), u64::MAX).unwrap();
+    let audit = Audit::start(path.clone(), u64::MAX, counter()).unwrap();
     let put = pb::PutRequest {
         key: "a\0".into(),
         value: "canary".into(),
@@ -115,4 +119,41 @@ fn lost_lines_are_counted_in_the_log() {
     let mut full = LogFile::open("/dev/full".into(), u64::MAX).unwrap();
     full.write("{}\n", 1, 0);
     assert_eq!((full.lost, full.is_torn), (1, true));
+}
+
+#[test]
+fn a_full_disk_is_counted() {
+    let lost = counter();
+    let audit = Audit::start("/dev/full".into(), u64::MAX, lost.clone()).unwrap();
+    audit.write("{}\n".to_owned());
+    audit.finish();
+    assert_eq!(lost.get(), 1);
+}
+
+#[test]
+fn a_hanging_disk_is_counted_and_takes_little_memory() {
+    let (queue, _unread) = sync_channel(QUEUE_LINES_MAX);
+    let counts = Arc::new(Counts {
+        queued_bytes: 0.into(),
+        unqueued: 0.into(),
+        lost: counter(),
+    });
+    let audit = Audit { queue, counts };
+    (0..10).for_each(|_| audit.write("x".repeat(QUEUE_BYTES_MAX / 4)));
+    assert_eq!(audit.counts.lost.get(), 6);
+}
+
+#[test]
+fn a_transaction_with_long_keys_has_a_short_line() {
+    let put = pb::PutRequest {
+        key: vec![0xff; 1024].into(),
+        ..Default::default()
+    };
+    let request = Some(pb::request_op::Request::RequestPut(put));
+    let txn = pb::TxnRequest {
+        success: vec![pb::RequestOp { request }; 256],
+        ..Default::default()
+    };
+    let what = describe_request("/etcdserverpb.KV/Txn", &txn.encode_to_vec().into());
+    assert!(what["operations"] == 256 && what.to_string().len() < 100_000);
 }

@@ -182,9 +182,9 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     let tls = Tls::open(&config)?;
     let tokens = Tokens::load(&config)?;
     BackupPlan::new(&config)?;
-    let audit = open_audit_log(&config)?;
     let root_password = RootPassword::read(&config)?;
     let metrics = Metrics::new(config.metrics);
+    let audit = open_audit_log(&config, &metrics)?;
     tls.expiries.iter().for_each(|gauge| metrics.add(gauge));
     let mut join = match AutoJoin::start(&config, &tls, &metrics)? {
         ControlFlow::Continue(join) => join,
@@ -255,12 +255,13 @@ fn start_telemetry(config: &Config) {
     }
 }
 
-fn open_audit_log(config: &Config) -> anyhow::Result<Option<Arc<Audit>>> {
+fn open_audit_log(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Arc<Audit>>> {
     let path = &config.audit_log;
     if path.as_os_str().is_empty() {
         return Ok(None);
     }
-    let audit = Audit::start(path.clone(), config.audit_log_max_size);
+    let lost = metrics.server.audit_lost_lines.clone();
+    let audit = Audit::start(path.clone(), config.audit_log_max_size, lost);
     audit
         .map(Some)
         .map_err(|error| anyhow!("--audit-log {}: {error}", path.display()))
