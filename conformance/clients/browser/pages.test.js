@@ -182,3 +182,19 @@ test("every page is accessible", async (t) => {
     await inspect(page, hash.split("/")[0]);
   }
 });
+
+test("good news disappears while the member doesn't answer", async (t) => {
+  const page = await openConsole(t, url, "root");
+  const disappears = async (text) => {
+    await page.shows(text);
+    await page.route("**/api/*", (route) => route.abort());
+    await page.shows("Out of date");
+    await page.getByText(text).first().waitFor({ state: "hidden" });
+    await page.unroute("**/api/*");
+    await page.shows(text);
+  };
+  await disappears("Alarms");
+  await page.go("keys");
+  await page.push("Watch");
+  await disappears("Watching");
+});

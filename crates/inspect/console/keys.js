@@ -4,11 +4,13 @@
 import { call, isDenied, watch } from "./api.js";
 import { ask, fileButton } from "./dialog.js";
 import { address, button, card, crumbs, data, download, fill, h, link, note, paged, reload, row, submit, table, tableRow } from "./dom.js";
+import { poll } from "./poll.js";
 import { count, csv, escaped, number, rangeOf, unescaped } from "./text.js";
 import { exportPrefix, importFile } from "./transfer.js";
 import { sizeOf } from "./tree.js";
 import { ownPermissions } from "./users.js";
 
+const PROBE_EVERY_MS = 5000;
 const EVENTS_SHOWN = 50;
 const PREVIEW_BYTES = 80;
 
@@ -64,15 +66,18 @@ export function liveChanges(range, signal) {
   const toggle = button("Watch", async () => {
     if (running) return running.abort();
     running = new AbortController();
+    const stopped = AbortSignal.any([signal, running.signal]);
     fill(toggle, "Stop");
     try {
-      for await (const events of watch(range, AbortSignal.any([signal, running.signal]))) {
+      for await (const events of watch(range, stopped)) {
         if (events.length) view.hidden = false;
-        else fill(status, "Watching");
+        // On a member that hangs, the stream would only look quiet.
+        else poll(["Session"], PROBE_EVERY_MS, stopped, status, () => fill(status, "Watching"));
         body.prepend(...events.slice(-EVENTS_SHOWN).reverse().map(eventRow));
         while (body.children.length > EVENTS_SHOWN) body.lastChild.remove();
       }
     } finally {
+      running.abort();
       running = undefined;
       fill(toggle, "Watch");
       fill(status, "Stopped");

@@ -72,9 +72,11 @@ export async function overview(_, __, signal) {
   const [figures, rates] = [0, 1].map(() => h("div", { class: "cards" }));
   const [status, findings] = [h("div", { role: "status" }), h("div", {}, h("p", { class: "banner" }, "Checking…"))];
   const members = table(["Name", "Role", "Entries behind", "Round trip", "Version", "ID"], []);
+  const current = h("div", {}, findings, figures, rates, card("Calls on all members", clusterTraffic(signal)), card("Members", members));
   let reports = [];
   const show = (state) => {
     fill(status);
+    current.hidden = false;
     fill(figures, totals(state));
     fill(rates, charts(reports));
     fill(members.querySelector("tbody"), state.members.sort(byName).map((member) => memberRow(member, state)));
@@ -84,9 +86,9 @@ export async function overview(_, __, signal) {
     // Behind a load balancer, another member may answer.
     reports = [...reports.filter((it) => it.member_id === state.member_id).slice(-REPORTS_KEPT), state];
     show(state);
-  });
+  }, () => (current.hidden = true));
   poll(["Report", { diagnose: true }], DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, worstFirst(state)));
   const backups = h("div", {}, note("Listing the backups…"));
   poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (listed) => fill(backups, restorable(listed)));
-  return [h("h1", {}, "Overview"), status, findings, figures, rates, card("Calls on all members", clusterTraffic(signal)), card("Members", members), card("Restorable from backups", backups)];
+  return [h("h1", {}, "Overview"), status, current, card("Restorable from backups", backups)];
 }

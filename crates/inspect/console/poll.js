@@ -12,15 +12,18 @@ const ANSWER_TIMEOUT_MS = 20_000;
  * @template {string} M
  * @param {[M, object?]} request @param {number} pause @param {AbortSignal} signal
  * @param {HTMLElement} status @param {(response: Responses[M]) => void} show
+ * @param {() => void} [outdated] removes what the last answer has claimed
  */
-export async function poll([method, request], pause, signal, status, show) {
+export async function poll([method, request], pause, signal, status, show, outdated) {
   while (!signal.aborted) {
     const late = AbortSignal.timeout(Math.max(ANSWER_TIMEOUT_MS, pause));
     try {
       show(await call(method, request, AbortSignal.any([signal, late])));
     } catch (error) {
+      if (signal.aborted) return;
       const why = late.aborted ? "The member doesn't answer." : visible(messageOf(error));
       fill(status, h("p", { class: "critical" }, `Out of date: ${why}`));
+      outdated?.();
     }
     await new Promise((resolve) => setTimeout(resolve, pause));
   }
