@@ -28,7 +28,7 @@ const VALUE_MAX_BYTES: usize = 4 << 10;
 
 /// Returns the header block with its `:authority` repaired, or `None` if nothing needs to change.
 pub fn repair(block: &[u8]) -> Option<Vec<u8>> {
-    let mut reader = Reader { block, at: 0 };
+    let mut reader = BlockReader { block, at: 0 };
     loop {
         if let Some((value, new)) = reader.authority()? {
             return Some([&block[..value.start], &new, &block[value.end..]].concat());
@@ -39,12 +39,12 @@ pub fn repair(block: &[u8]) -> Option<Vec<u8>> {
 /// Bytes of the block to replace, and their replacement.
 type Replacement = (Range<usize>, Vec<u8>);
 
-struct Reader<'a> {
+struct BlockReader<'a> {
     block: &'a [u8],
     at: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> BlockReader<'a> {
     /// Reads one field. Returns `Some(Some(..))` for an `:authority` that h2 would reject. Returns
     /// `Some(None)` if the search should continue. Returns `None` to end the search: when no field
     /// is left, or when the field is a valid `:authority`, a regular field, or malformed.

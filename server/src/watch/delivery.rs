@@ -20,7 +20,7 @@ use super::{
     queue::Load,
     registry::{Form, Recipient, Registry, Selector, Watch, WatcherKey},
     response::{Notice, Response},
-    session::{End, Session},
+    session::{End, WatchSession},
 };
 use crate::{
     error::{ApiError, cancel_reason},
@@ -72,7 +72,7 @@ pub struct Counts {
 /// All streams of a hub, with their watchers.
 pub struct Delivery {
     registry: Registry,
-    sessions: Slab<Session>,
+    sessions: Slab<WatchSession>,
     /// The last revision whose events were matched against the watchers.
     matched: i64,
     limits: Limits,
@@ -125,7 +125,7 @@ impl Delivery {
     pub fn open(&mut self, require_leader: bool, connection: ConnectionMemory) -> SessionKey {
         SessionKey::try_from(
             self.sessions
-                .insert(Session::new(require_leader, connection)),
+                .insert(WatchSession::new(require_leader, connection)),
         )
         .expect("fewer streams than u32::MAX")
     }

@@ -19,7 +19,7 @@ use super::{
     previous::PreviousLimits,
     read_thread::ReadThread,
     session::End,
-    turn::{Turn, TurnLimits},
+    turn::{HistoryTurn, TurnLimits},
 };
 use crate::memory::MemoryBudget;
 use parking_lot::Mutex;
@@ -315,7 +315,7 @@ impl Hub {
         if self.skip_quiet(reader, &view, from).await? {
             return Ok(());
         }
-        let read = move || Turn::read(view, from, TURN_LIMITS);
+        let read = move || HistoryTurn::read(view, from, TURN_LIMITS);
         let mut turn = reader.run(read).await?;
         let wanted = self.with(|delivery| delivery.previous_wanted(&turn));
         if !wanted.is_empty() {

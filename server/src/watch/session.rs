@@ -24,7 +24,7 @@ pub enum End {
 
 /// A watch stream. It has no task: the stream's owner polls it.
 #[derive(Default)]
-pub struct Session {
+pub struct WatchSession {
     /// The watches by their ID.
     pub watches: BTreeMap<i64, WatcherKey>,
     /// The stalled watchers, which wait for space in the queue.
@@ -36,7 +36,7 @@ pub struct Session {
     pub awaited_progress: Option<i64>,
     /// The size of the keys and range ends of the watches.
     pub key_bytes: usize,
-    /// The responses to send. Call [`Session::wake`] after adding one.
+    /// The responses to send. Call [`WatchSession::wake`] after adding one.
     pub queue: Queue,
     /// Whether the stream has not been polled since its queue was last evicted.
     pub is_idle: bool,
@@ -47,7 +47,7 @@ pub struct Session {
     waker: Option<Waker>,
 }
 
-impl Session {
+impl WatchSession {
     /// A stream without watches.
     pub fn new(require_leader: bool, connection: ConnectionMemory) -> Self {
         Self {

@@ -26,7 +26,7 @@ pub struct TurnLimits {
 pub type Matches = Range<usize>;
 
 /// All events of the revisions `from..=to`.
-pub struct Turn {
+pub struct HistoryTurn {
     /// The first revision.
     pub from: i64,
     /// The last revision.
@@ -40,7 +40,7 @@ pub struct Turn {
     encodings: Vec<Encodings>,
 }
 
-impl Turn {
+impl HistoryTurn {
     /// Reads the events that start at revision `from`.
     pub fn read(view: Arc<ReadView>, from: i64, limits: TurnLimits) -> Result<Self, ReadError> {
         let history = view.history(from, limits.revisions, limits.bytes)?;

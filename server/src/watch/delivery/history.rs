@@ -10,7 +10,7 @@ use crate::watch::{
     registry::{Selector, Watch, WatcherKey},
     response::Notice,
     session::End,
-    turn::{Matches, Turn},
+    turn::{HistoryTurn, Matches},
 };
 use std::{collections::HashMap, ops::Range};
 
@@ -82,7 +82,7 @@ impl Delivery {
     }
 
     /// The events of a turn that watchers need with their previous values.
-    pub fn previous_wanted(&self, turn: &Turn) -> Vec<u32> {
+    pub fn previous_wanted(&self, turn: &HistoryTurn) -> Vec<u32> {
         let due = self.registry.catching_up_in(turn.from, turn.to);
         let matches = due
             .into_iter()
@@ -93,7 +93,7 @@ impl Delivery {
     }
 
     /// Delivers the events of a turn. Watchers that have caught up become synced.
-    pub fn catch_up(&mut self, turn: &Turn) {
+    pub fn catch_up(&mut self, turn: &HistoryTurn) {
         let mut batch = turn.batch();
         let mut shared: HashMap<Matches, (Vec<u32>, Memo)> = HashMap::new();
         for key in self.take_due(turn) {
@@ -122,7 +122,7 @@ impl Delivery {
     }
 
     /// Returns the watchers that a turn serves, and stalls those whose queues are full.
-    fn take_due(&mut self, turn: &Turn) -> Vec<WatcherKey> {
+    fn take_due(&mut self, turn: &HistoryTurn) -> Vec<WatcherKey> {
         let mut due = self.registry.catching_up_in(turn.from, turn.to);
         due.retain(|key| {
             let accepts = self.accepts_turn(self.registry.get(*key).watch.session);

@@ -132,7 +132,7 @@ struct Run {
     state: BTreeMap<Vec<u8>, Vec<u8>>,
     history: Vec<Seen>,
     compacted: i64,
-    turn: Option<Turn>,
+    turn: Option<HistoryTurn>,
     clients: BTreeMap<i64, Client>,
 }
 

@@ -16,7 +16,7 @@ use super::{
     previous::PreviousLimits,
     response::Head,
     session::End,
-    turn::{Turn, TurnLimits},
+    turn::{HistoryTurn, TurnLimits},
 };
 use crate::memory::{MemoryBudget, MemoryReservation};
 use std::{
@@ -196,7 +196,7 @@ impl World {
     }
 
     /// Reads a part of the history for the next watcher.
-    fn read_history(&mut self, revisions_max: usize) -> Option<Turn> {
+    fn read_history(&mut self, revisions_max: usize) -> Option<HistoryTurn> {
         if self.delivery.is_memory_exhausted() {
             return None;
         }
@@ -216,12 +216,12 @@ impl World {
             bytes: usize::MAX,
             previous: self.previous_limits,
         };
-        let mut turn = Turn::read(view, from, limits).expect("not compacted");
+        let mut turn = HistoryTurn::read(view, from, limits).expect("not compacted");
         turn.read_previous(&self.delivery.previous_wanted(&turn));
         Some(turn)
     }
 
-    fn serve(&mut self, turn: &Turn) {
+    fn serve(&mut self, turn: &HistoryTurn) {
         self.delivery
             .cancel_compacted(self.reads.view().compact_revision());
         self.delivery.catch_up(turn);
