@@ -39,7 +39,7 @@ help:
 	@echo 'make workflows    lint the GitHub workflows'
 	@echo 'make check        check format, lints and docs, and run unit and golden tests'
 	@echo 'make fix          format the code and apply automatic fixes of lints'
-	@echo 'make conformance  run the black-box suites at full length (takes hours)'
+	@echo 'make conformance  run the black-box suites at full length (takes hours; TESTS=crash:: runs a part)'
 	@echo 'make browser      test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)'
 	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/50 for another part)'
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
@@ -144,7 +144,7 @@ browser: reference
 	cd conformance/clients/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
 
 conformance: build shipped browser
-	SHIPPED=$(SHIPPED)/bin/sternpost scripts/conformance.sh
+	SHIPPED=$(SHIPPED)/bin/sternpost scripts/conformance.sh $(TESTS)
 
 mutants: deps
 	scripts/mutants.sh

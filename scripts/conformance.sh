@@ -5,7 +5,8 @@
 # 100,000 requests to the JSON gateway. Then it tests client libraries in many languages and the
 # Kubernetes API server. `make test` runs shorter versions.
 #
-# SHIPPED names the binary to test. Tests with failpoints always use the debug build.
+# SHIPPED names the binary to test. Tests with failpoints always use the debug build. Arguments
+# select the tests whose names contain one of them.
 set -euo pipefail
 export STERNPOST_SEEDS=${STERNPOST_SEEDS:-1-100}
 export STERNPOST_OPS=${STERNPOST_OPS:-10000}
@@ -51,8 +52,11 @@ scripts/conda.sh kubernetes-client kubectl
 export NEXTEST_PROFILE=long NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-2}
 readonly BLACK_BOX='package(sternpost-conformance)'
 readonly FAILPOINTS='test(/^failpoints::|::a_member_diverges$|^traces::a_delay_appears/)'
-outcome=0
-run() { scripts/nextest.sh --run-ignored all "$@" || outcome=1; }
+names=("$@") outcome=0 has_run=
+run() {
+    scripts/nextest.sh --run-ignored all --no-tests=pass "$@" "${names[@]}" || outcome=1
+    ! grep -qs '<testcase' "target/nextest/$NEXTEST_PROFILE/junit.xml" || has_run=yes
+}
 
 # The simulation with 2,000 seeds, and the property tests with new cases.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM}
@@ -62,4 +66,5 @@ SEEDS=${SEEDS:-1-2000} run -E "not $BLACK_BOX or $FAILPOINTS"
 run -E "$BLACK_BOX and not $FAILPOINTS"
 STERNPOST_DOCTOR_SECURED=1 run -E 'test(/^doctor_(member|cluster)::/)'
 run --test ecosystem --no-capture
+[ -n "$has_run" ] || { echo "No test has run." >&2; exit 1; }
 exit $outcome

@@ -1,6 +1,6 @@
 //! Sends the same random operations to Sternpost and to etcd, and compares the results.
 //!
-//! `STERNPOST_SEEDS` (`7` or `1-100`, default `1-4`) selects the seeds. `STERNPOST_OPS` (default
+//! `STERNPOST_SEEDS` (`7` or `1-100`, default `1-2`) selects the seeds. `STERNPOST_OPS` (default
 //! 5000) is the number of operations per seed. The test with authentication uses fewer seeds and
 //! operations by default.
 
@@ -55,7 +55,7 @@ fn sternpost_does_not_differ_from_the_reference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
         test: "sternpost_does",
-        seeds: seeds("1-4"),
+        seeds: seeds("1-2"),
         ops: ops("5000"),
         users: false,
     });

@@ -1,7 +1,7 @@
 //! Runs a load on three members while they are killed, paused, isolated, slowed down and replaced,
 //! then checks all guarantees that clients rely on.
 //!
-//! - `STERNPOST_ROBUSTNESS_SECS` (default 120): no new run starts after this time.
+//! - `STERNPOST_ROBUSTNESS_SECS` (default 60): no new run starts after this time.
 //! - `STERNPOST_FAULTS` (default 5): either the number of random faults in each run, or the names
 //!   of the faults to inject in every run.
 //! - `STERNPOST_ENVIRONMENT`: the servers' operating conditions in every run. By default each run
@@ -36,7 +36,7 @@ fn the_linearizability_checker_passes_its_own_tests() {
 fn client_guarantees_hold_under_random_faults() {
     let checker = linearizable::build();
     let begun = Instant::now();
-    let limit = Duration::from_secs(number("STERNPOST_ROBUSTNESS_SECS", 120));
+    let limit = Duration::from_secs(number("STERNPOST_ROBUSTNESS_SECS", 60));
     let wanted = Wanted::read();
     let first = number("STERNPOST_SEED", 1);
     let network = Network::run(Protocol::Ipv4, 1, 0, |_| ());

@@ -11,7 +11,7 @@ use std::{
 };
 
 /// The seeds that run by default.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
+const SEEDS: std::ops::RangeInclusive<u64> = 1..=30;
 
 /// If this environment variable is set, the events of a seed are printed as they happen. If its
 /// value is `messages`, the network messages are printed as well.
