@@ -2,7 +2,7 @@
 //! passes each chunk to the apply worker.
 //!
 //! A chunk is applied only once the local log is durable up to its end. So the store is never ahead
-//! of the local log, even after a crash. A local snapshot is only the position of the last flush;
+//! of the local log, even after a crash. A local snapshot is only a position in the log;
 //! no data is copied until the snapshot is sent. A snapshot from another member replaces the store.
 
 use super::jobs::{Chunk, JobSender};
@@ -207,14 +207,17 @@ impl RaftStateMachine<TypeConfig> for Applier {
         installed.await.map_err(stopped)
     }
 
+    /// Called at the start, and for each transfer. After a transfer, openraft continues the log from
+    /// the returned position, however new the copy was. The last flush would be too old a position,
+    /// because a small log can't keep all entries since then.
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
-        snapshot_at(&self.positions.flushed.lock(), &self.snapshots)
+        snapshot_at(&self.positions.applied.lock(), &self.snapshots)
     }
 }
 
-/// Builds openraft's snapshots: each is the position of the last flush.
+/// Builds the snapshots that allow a purge: each is the position of the last flush, and is never sent.
 pub(crate) struct FlushedMark {
     positions: Arc<Positions>,
     snapshots: Arc<Snapshots>,

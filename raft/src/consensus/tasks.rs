@@ -222,8 +222,7 @@ async fn purge(
                 continue;
             };
             let flushed = Some(log_id(purge.flushed.term, purge.flushed.index));
-            // openraft only purges entries that a snapshot covers. Our snapshot is just the
-            // position of the last flush.
+            // openraft only purges entries that a snapshot covers.
             if !snapshot(&raft, flushed).await {
                 return;
             }

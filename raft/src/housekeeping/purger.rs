@@ -116,9 +116,12 @@ impl Purger {
         let held_max = retention
             .snapshot_bytes(self.reads.db_bytes())
             .min(self.kept_bytes_max().max(SEGMENT_BYTES / 2));
+        // Unflushed entries stay anyway, so they are no reason to give up a transfer.
         let limit = self
             .snapshots
-            .purge_limit(|last| self.log.log_bytes_since(last + 1) <= held_max)
+            .purge_limit(|last| {
+                last >= flushed.index || self.log.log_bytes_since(last + 1) <= held_max
+            })
             .map_or(u64::MAX, |last| last + 1);
         older.max(beyond_bytes).min(flushed.index + 1).min(limit)
     }

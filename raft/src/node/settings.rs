@@ -53,7 +53,7 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         // make a follower report a leader, and keep it from voting for another member.
         quorum_loss_probe_interval: Some(NEVER_MILLIS),
         // openraft must not schedule snapshots: the housekeeper thread decides when to flush the
-        // store and purge the log. A snapshot only records the position of the last flush.
+        // store and purge the log. Nor may it purge by itself: its first snapshot may be unflushed.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: PURGE_BATCH,

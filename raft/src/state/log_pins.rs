@@ -47,11 +47,6 @@ pub(crate) struct LogPin {
 }
 
 impl LogPin {
-    /// Keeps the entries after `index` instead, even if the pin was released.
-    pub(crate) fn move_to(&self, index: u64) {
-        self.pins.held.lock().upto.insert(self.number, index);
-    }
-
     /// Whether the log may have been purged, so that the receiver would need another snapshot at once.
     pub(crate) fn is_released(&self) -> bool {
         !self.pins.held.lock().upto.contains_key(&self.number)
@@ -86,14 +81,11 @@ mod tests {
     }
 
     #[test]
-    fn a_released_pin_holds_nothing_until_it_is_moved() {
+    fn a_released_pin_holds_nothing() {
         let pins = Arc::new(LogPins::default());
         let (seven, nine) = (pins.pin(7), pins.pin(9));
         assert_eq!(pins.lowest(|index| index > 7), Some(9));
         assert!(seven.is_released() && !nine.is_released());
         assert_eq!(pins.lowest(|_| true), Some(9));
-        seven.move_to(8);
-        assert_eq!(pins.lowest(|index| index > 7), Some(8));
-        assert!(!seven.is_released());
     }
 }

@@ -25,7 +25,7 @@ use sternpost_storage::{Flusher, ReplacedStore, StoreSummary};
 /// snapshot to be installed.
 #[derive(Debug)]
 pub enum SnapshotData {
-    /// This member's state, at the flushed position or later. The store is not copied until the
+    /// This member's state, at the snapshot's position or later. The store is not copied until the
     /// snapshot is sent.
     Own(OwnState),
     /// A received snapshot, complete and verified.

@@ -105,8 +105,6 @@ impl Upload {
         copy.yield_space(&self.snapshots)?;
         let total: u64 = checkpoint.files.iter().map(|file| file.bytes).sum();
         let applied = checkpoint.state.applied;
-        // The pin began at the last flush. A small log may not be able to keep the entries since then.
-        self.pin.move_to(applied.index);
         tracing::info!(
             applied.term, applied.index, bytes = total, files = checkpoint.files.len(),
             took = ?begun.elapsed(), "created snapshot for peer"

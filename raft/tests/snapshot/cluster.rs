@@ -201,6 +201,8 @@ pub struct Cluster {
     ports: Vec<TcpSocket>,
     running: Vec<Option<Running>>,
     pub wire: Arc<Wire>,
+    /// The number of entries between two flushes.
+    pub snapshot_entries: u64,
 }
 
 impl Cluster {
@@ -226,6 +228,7 @@ impl Cluster {
             ports: (0..size).map(reserve).collect(),
             running: (0..size).map(|_| None).collect(),
             wire: Arc::default(),
+            snapshot_entries: 200,
         }
     }
 
@@ -261,7 +264,7 @@ impl Cluster {
                 },
                 members: self.members(),
             },
-            snapshot_entries: 200,
+            snapshot_entries: self.snapshot_entries,
             catchup_entries: 50,
             transport: Arc::new(Watched {
                 wire: self.wire.clone(),

@@ -120,18 +120,29 @@ fn lagging_member_gets_two_snapshots_in_a_row_under_load() {
 }
 
 /// If the leader purged the entries that follow the snapshot, a member would need one snapshot
-/// after another as long as there are writes.
+/// after another as long as there are writes. This transfer begins midway between two flushes.
 #[test]
 fn the_log_keeps_entries_after_a_snapshot_in_transfer() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
-        let (mut cluster, leader, _) = with_one_away(dir.path(), 100).await;
+        let mut cluster = Cluster::new(dir.path(), 3);
+        cluster.snapshot_entries = 2 * AWAY_ENTRIES as u64;
+        (1..=3).for_each(|id| cluster.open(id));
+        let leader = first_leader(&cluster).await;
+        leader.propose(put("before", "value")).await.unwrap();
+        cluster.caught_up(3, 1).await;
+        cluster.stop(3).await;
+        fill(&leader, 2 * AWAY_ENTRIES, 100).await;
+        until(|| leader.log_range().start > AWAY_ENTRIES as u64).await;
+        let flushed = leader.log_range().end;
+        fill(&leader, AWAY_ENTRIES, 100).await;
         cluster.wire.holds.store(true, Ordering::Release);
         cluster.open(3);
-        while cluster.wire.transfers().is_empty() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        until(|| !cluster.wire.transfers().is_empty()).await;
         fill(&leader, 2 * AWAY_ENTRIES, 100).await;
+        let purged = until(|| leader.log_range().start > flushed);
+        let purged = tokio::time::timeout(Duration::from_secs(50), purged).await;
+        purged.expect("the entries before the snapshot are purged");
         cluster.wire.holds.store(false, Ordering::Release);
         cluster.caught_up(3, 1).await;
         assert_eq!(cluster.wire.transfers().len(), 1);
