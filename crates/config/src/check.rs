@@ -1,4 +1,4 @@
-//! Checks of the whole configuration, in etcd's order and with etcd's messages.
+//! Checks of the whole configuration, with etcd's messages.
 
 use super::{
     authority::redact,
@@ -15,7 +15,8 @@ const REQUEST_SUGGESTED_MAX: usize = 10 << 20;
 /// The maximum election timeout. A longer timeout was most likely given in the wrong unit.
 const ELECTION_MAX: Duration = Duration::from_millis(50_000);
 
-/// Runs the other checks that need neither disk nor network, and adds warnings to `notices`.
+/// Runs the other checks that need neither disk nor network, in etcd's order, and adds warnings to
+/// `notices`.
 pub fn flags(
     config: &Config,
     given: &BTreeSet<String>,
@@ -40,7 +41,6 @@ pub fn flags(
     bootstrap(config, &is_given).map_err(invalid_config)?;
     timeouts(config).map_err(invalid_config)?;
     notices.extend(sampling_rate(config));
-    tls_versions(config).map_err(invalid_config)?;
     let idle: Vec<&str> = config.feature_gates.without_effect().collect();
     if !idle.is_empty() {
         notices.push(ConfigMessage::new(format!(
@@ -79,8 +79,16 @@ fn sampling_rate(config: &Config) -> Option<ConfigMessage> {
     })
 }
 
-/// The first checks. Unlike those of [`flags`], each concerns one value.
-pub fn logging(config: &Config) -> Result<(), String> {
+/// The first checks. Unlike with [`flags`], no further setting can correct what they find.
+pub fn values(config: &Config) -> Result<(), String> {
+    logging(config)?;
+    config
+        .rotation()
+        .map_err(|why| format!("--log-rotation-config-json: {why}"))?;
+    tls_versions(config)
+}
+
+fn logging(config: &Config) -> Result<(), String> {
     match config.logger.as_str() {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
@@ -110,9 +118,6 @@ fn log_rotation(config: &Config) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    config
-        .rotation()
-        .map_err(|why| format!("--log-rotation-config-json: {why}"))?;
     Ok(())
 }
 

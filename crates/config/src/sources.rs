@@ -40,7 +40,7 @@ pub enum EarlyExit {
         notices: Vec<ConfigMessage>,
         /// The error.
         why: ConfigMessage,
-        /// Whether one value is invalid by itself, so that no further setting can correct it.
+        /// Whether a given value must change, because no further setting can correct the error.
         is_bad_value: bool,
     },
 }
@@ -76,7 +76,7 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
             .config
             .set_gates(&reader.gates)
             .map_err(FlagError::Invalid)?;
-        check::logging(&reader.config).map_err(|why| FlagError::Invalid(invalid_config(why)))
+        check::values(&reader.config).map_err(|why| FlagError::Invalid(invalid_config(why)))
     });
     let is_bad_value = values.is_err();
     let checked = values.and_then(|()| {

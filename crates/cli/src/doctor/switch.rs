@@ -214,6 +214,12 @@ mod tests {
         let check = |flag: &str| flags(Some(&[flag.to_owned()]));
         assert!(check("--proxy=on").unwrap_err().contains("proxy"));
         assert!(check("--logger=capnslog").unwrap_err().contains("removed"));
+        for line in [
+            ["--enable-log-rotation", "--log-rotation-config-json={"],
+            ["--tls-min-version=TLS1.3", "--cipher-suites=any"],
+        ] {
+            assert!(flags(Some(&line.map(str::to_owned))).is_err(), "{line:?}");
+        }
         assert!(check("--heartbeat-interval=900").unwrap()[0].contains("without its variables"));
         assert!(check("--max-snapshots=3").unwrap()[0].contains("--max-snapshots"));
         assert!(check("--config-file=/a").unwrap()[0].contains("not visible"));
