@@ -18,7 +18,7 @@ use sternpost_proto::{
     every_operation,
     mvccpb::KeyValue,
 };
-use sternpost_storage::{EncodedResponse, Growth, ReadView};
+use sternpost_storage::{EncodedResponse, Growth};
 
 /// The values exist twice while the response is encoded.
 const COPIES: usize = 2;
@@ -26,8 +26,6 @@ const COPIES: usize = 2;
 const KEY_BYTES: usize = size_of::<KeyValue>();
 /// That list has room for at least four keys.
 const RANGE_BYTES: usize = 2 * KEY_BYTES;
-/// The smallest encoding of a key with its revisions.
-const ENCODED_KEY_BYTES_MIN: usize = 11;
 /// A response isn't measured if it can't exceed this fraction of the largest response.
 const UNMEASURED_DIVISOR: usize = 8;
 
@@ -120,19 +118,6 @@ fn range_of(key: &Bytes, range_end: &Bytes) -> pb::RangeRequest {
     }
 }
 
-/// Estimates the memory of a range's response beyond its `encoded_bytes`.
-fn overhead_bytes(view: &ReadView, range: &pb::RangeRequest, encoded_bytes: usize) -> usize {
-    let stored = match &range.range_end[..] {
-        [] => 1,
-        end => view.count_at_most(&range.key, end) as usize,
-    };
-    let limit = usize::try_from(range.limit).ok().filter(|it| *it > 0);
-    let keys = stored
-        .min(limit.unwrap_or(stored))
-        .min(encoded_bytes / ENCODED_KEY_BYTES_MIN);
-    RANGE_BYTES + keys * KEY_BYTES
-}
-
 impl Reader {
     /// Waits for the memory of a write's response. Fails if it can never fit.
     pub async fn reserve_for_write(
@@ -189,7 +174,7 @@ impl Reader {
                     let mut grow = |bytes| Growth::measure_up_to(bytes_max, all + bytes);
                     // The write reports its own errors.
                     let _ = view.encode_range(&in_key_order, &mut answer, &mut grow);
-                    all += answer.bytes() + overhead_bytes(&view, &in_key_order, answer.bytes());
+                    all += answer.bytes() + RANGE_BYTES + answer.keys() * KEY_BYTES;
                 }
             }
             all

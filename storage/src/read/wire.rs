@@ -68,6 +68,7 @@ pub struct EncodedResponse {
     /// The total size of `buffers`, including those that were dropped while measuring.
     closed_bytes: usize,
     reported_bytes: usize,
+    keys: usize,
 }
 
 impl EncodedResponse {
@@ -81,6 +82,11 @@ impl EncodedResponse {
     /// The size so far.
     pub fn bytes(&self) -> usize {
         self.closed_bytes + self.open.len()
+    }
+
+    /// The number of keys in a range response, including those that were only measured.
+    pub fn keys(&self) -> usize {
+        self.keys
     }
 
     /// Returns all buffers.
@@ -171,6 +177,7 @@ impl Sink for EncodedResponse {
         }
         put_bytes(buffer, 5, version.value);
         put_number(buffer, 6, header.lease);
+        self.keys += 1;
     }
 }
 

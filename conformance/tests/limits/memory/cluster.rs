@@ -331,3 +331,42 @@ async fn the_most_ranges_of_a_message_fit_into_the_limit() {
     assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
     check(&cluster, 256, "after the transactions");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_pays_for_the_deleted_keys_that_it_reads_at_an_old_revision() {
+    let plan = Plan::new(Kind::Sternpost, 1).without_fsync();
+    let cluster = plan.flag("--sternpost-memory-limit=256MiB").start();
+    let mut kv = cluster.client(0).kv;
+    let txn = |requests: Vec<Request>| pb::TxnRequest {
+        success: Vec::from_iter(requests.into_iter().map(|request| pb::RequestOp {
+            request: Some(request),
+        })),
+        ..Default::default()
+    };
+    let put = |number: usize| {
+        Request::RequestPut(pb::PutRequest {
+            key: format!("a{number}").into(),
+            ..Default::default()
+        })
+    };
+    for first in (0..5000).step_by(100) {
+        let puts = (first..first + 100).map(put).collect();
+        kv.txn(txn(puts)).await.unwrap();
+    }
+    let delete = pb::DeleteRangeRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        ..Default::default()
+    };
+    let deleted = kv.delete_range(delete).await.unwrap().into_inner();
+    let range = Request::RequestRange(pb::RangeRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        revision: deleted.header.unwrap().revision - 1,
+        ..Default::default()
+    });
+    let write = |ranges| txn([vec![range.clone(); ranges], vec![put(0)]].concat());
+    kv.txn(write(2)).await.unwrap();
+    let refusal = kv.txn(write(127)).await.map(drop).unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
+}
