@@ -59,6 +59,7 @@ async fn token_callers_get_the_same_results_as_on_etcd() {
 
 /// Mutual TLS with identities from certificate names and from JWTs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn certificate_callers_get_the_same_results_as_on_etcd() {
     let files = Arc::new(Pki::new());
     let mut flags = files.mutual([]);

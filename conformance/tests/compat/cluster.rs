@@ -42,6 +42,7 @@ const VOTES_WITHIN: Duration = Duration::from_secs(300);
 /// Kills the leaders of an etcd cluster and a Sternpost cluster in turn, `STERNPOST_FAILOVERS`
 /// times each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn failover_is_as_fast_as_etcds() {
     let rounds = number("STERNPOST_FAILOVERS", FAILOVERS);
     let environment = environment(0);
@@ -351,6 +352,7 @@ fn timed<T>(message: T) -> Request<T> {
 /// `STERNPOST_LEARNER_KEYS` keys of 1 KiB, by default 20,000, which is more writes than the raft
 /// log retains.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn a_learner_is_promoted_automatically() {
     let keys = number("STERNPOST_LEARNER_KEYS", LEARNER_KEYS);
     let plan = Plan::new(Kind::Sternpost, 1).flag("--sternpost-promote-learners");

@@ -21,6 +21,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// Operators have command lines that work with etcd, although some values are odd: empty lists, a
 /// URL given twice, negative times. A parser that is stricter than Go's would refuse them.
 #[test]
+#[ignore = "long: make conformance"]
 fn startup_outcomes_match_etcd() {
     let starts = starts::read(include_str!("../../testdata/starts.txt"));
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));

@@ -255,6 +255,7 @@ async fn log_corruption_is_distinguished_from_a_torn_tail() {
 /// RocksDB recreates some files if they are missing. Unless the server detects the loss, it could
 /// serve a store with lost files as if it were complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn files_that_are_missing_swapped_or_old_are_never_served() {
     let dataset = Dataset::create().await;
     let (log, tables) = (dataset.segments(), dataset.files("state", ".sst"));

@@ -22,6 +22,7 @@ const WHILE_FULL: usize = 48 * MIB;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn a_cluster_goes_on_while_all_log_volumes_are_full() {
     let Some(volumes) = volumes() else { return };
     let mut cluster = start_on(&volumes);

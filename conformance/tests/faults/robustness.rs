@@ -28,6 +28,7 @@ use sternpost_conformance::volume::power::Disk;
 /// The linearizability checker has to guess the order of the requests that got no response. With a
 /// wrong guess, it could reject a correct history or miss a lost write, so it has its own tests.
 #[test]
+#[ignore = "long: make conformance"]
 fn the_linearizability_checker_passes_its_own_tests() {
     linearizable::test();
 }

@@ -61,6 +61,7 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
 }
 
 #[test]
+#[ignore = "long: make conformance"]
 fn the_archive_matches_its_checksum_and_unit_file() {
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
     let script = binaries::root().join("scripts/dist.sh");

@@ -82,6 +82,7 @@ fn sent(chain: &[CreatedCertificate], trusted: usize) -> CertifiedKey {
 }
 
 #[test]
+#[ignore = "long: make conformance"]
 fn chains_are_accepted_as_in_etcd() {
     let chains = Chains::new();
     let good = Credentials::with_any_chain(chains.good.clone());

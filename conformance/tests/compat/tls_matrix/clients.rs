@@ -161,6 +161,7 @@ const CLIENTS: [(&str, &str); 32] = [
 type AcceptedClients = BTreeSet<(&'static str, String)>;
 
 #[test]
+#[ignore = "long: make conformance"]
 fn clients_are_accepted_as_in_etcd() {
     let files = Files::new();
     let next = AtomicUsize::new(0);

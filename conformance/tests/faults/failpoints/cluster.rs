@@ -203,6 +203,7 @@ async fn a_crash_at_any_peer_traffic_failpoint_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
     let mut scene = Fixture::new();
     let nth = scene.cluster.follower().await;

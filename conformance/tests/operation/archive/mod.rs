@@ -146,6 +146,7 @@ async fn extracted(tool: &BackupTool, url: &str, target: &Target) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn a_lost_cluster_is_restored_from_the_object_store() {
     let Some(store) = ObjectStore::start("backups") else {
         return;
@@ -233,6 +234,7 @@ async fn another_member_takes_over_backups_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
 async fn a_failing_store_delays_only_the_backups() {
     let Some(store) = ObjectStore::start("backups") else {
         return;
