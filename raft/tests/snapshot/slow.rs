@@ -5,6 +5,7 @@ use crate::{
     nodes::{join, put, put_random, runtime, until},
 };
 use std::{
+    path::Path,
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
@@ -56,40 +57,69 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
     });
 }
 
+/// Starts a cluster whose transfer to member 3 is held until the log after the snapshot is purged.
+async fn with_outdated_transfer(dir: &Path) -> Cluster {
+    let mut cluster = Cluster::start(dir, 3);
+    cluster.lead(1).await;
+    let leader = cluster.node(1).clone();
+    leader.propose(put("before", "value")).await.unwrap();
+    cluster.caught_up(3, 1).await;
+    let away = cluster.node(3).log_range().end;
+    cluster.stop(3).await;
+    while leader.log_range().start <= away {
+        let puts = (0..BATCH).map(|key| leader.propose(put(&key.to_string(), "value")));
+        join(puts).await;
+    }
+    cluster.wire.holds.store(true, Ordering::Release);
+    cluster.open(3);
+    until(|| !cluster.wire.transfers().is_empty()).await;
+    let sent = cluster.wire.transfers()[0].last;
+    for seed in 0..LARGE_VALUES {
+        let key = (seed % 100).to_string();
+        leader
+            .propose(put_random(&key, LARGE_BYTES, seed))
+            .await
+            .unwrap();
+    }
+    until(|| leader.log_range().start > sent + 1).await;
+    cluster
+}
+
 /// Once the entries after the snapshot are purged, installing the snapshot would be useless: the
 /// member would need another one at once.
 #[test]
 fn a_transfer_is_abandoned_if_the_entries_after_the_snapshot_are_purged() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
-        let mut cluster = Cluster::start(dir.path(), 3);
-        cluster.lead(1).await;
-        let leader = cluster.node(1).clone();
-        leader.propose(put("before", "value")).await.unwrap();
-        cluster.caught_up(3, 1).await;
-        let away = cluster.node(3).log_range().end;
-        cluster.stop(3).await;
-        while leader.log_range().start <= away {
-            let puts = (0..BATCH).map(|key| leader.propose(put(&key.to_string(), "value")));
-            join(puts).await;
-        }
-        cluster.wire.holds.store(true, Ordering::Release);
-        cluster.open(3);
-        until(|| !cluster.wire.transfers().is_empty()).await;
-        let sent = cluster.wire.transfers()[0].last;
-        for seed in 0..LARGE_VALUES {
-            let key = (seed % 100).to_string();
-            leader
-                .propose(put_random(&key, LARGE_BYTES, seed))
-                .await
-                .unwrap();
-        }
-        until(|| leader.log_range().start > sent + 1).await;
+        let cluster = with_outdated_transfer(dir.path()).await;
         cluster.wire.holds.store(false, Ordering::Release);
         cluster.caught_up(3, 1).await;
         let transfers = cluster.wire.transfers();
         let ended: Vec<bool> = transfers.iter().map(|transfer| transfer.ended).collect();
         assert_eq!(ended, [false, true]);
+        cluster.stop_all().await;
+    });
+}
+
+/// Writes can outrun every transfer, but only while they are committed without the receiver.
+#[test]
+fn a_member_that_writes_have_outrun_catches_up_once_the_quorum_needs_it() {
+    let dir = tempfile::tempdir().unwrap();
+    runtime().block_on(async {
+        let mut cluster = with_outdated_transfer(dir.path()).await;
+        cluster.stop(2).await;
+        cluster.wire.holds.store(false, Ordering::Release);
+        let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
+        loop {
+            let leader = cluster.node(cluster.leader().await);
+            let puts =
+                (0..LARGE_VALUES).map(|seed| leader.propose(put_random("key", LARGE_BYTES, seed)));
+            if join(puts).await.iter().any(Result::is_ok) {
+                break;
+            }
+            assert!(Instant::now() < deadline, "no write was committed");
+        }
+        cluster.caught_up(3, 1).await;
         cluster.stop_all().await;
     });
 }
