@@ -3,6 +3,7 @@
 
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::Duration;
 use sternpost_conformance::client::Client;
@@ -75,6 +76,33 @@ async fn idle_connections_above_the_limit_do_not_block_writes() {
         put(&mut server.target.client().await, 1).await;
         assert!(!server.target.has_ended());
     }
+}
+
+#[test]
+fn each_closed_connection_admits_one_waiting_client() {
+    const CLOSED: usize = 40;
+    let server = LimitedServer::start(256, 256);
+    let mut clients = server.idle(240);
+    for client in &mut clients {
+        let request = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n";
+        client.write_all(request).expect("the kernel buffers it");
+        client.set_nonblocking(true).expect("it is open");
+    }
+    wait::until("clients wait", TIMEOUT, || {
+        let log = server.target.log_text();
+        log.contains("new connections wait").then_some(())
+    });
+    let before = server.metric("process_open_fds ");
+    for _ in 0..CLOSED {
+        let waiting = clients.iter().position(|it| it.peek(&mut [0]).is_err());
+        let next = waiting.expect("some clients wait").saturating_sub(1);
+        clients.remove(0);
+        wait::until("the next client is served", TIMEOUT, || {
+            clients[next].peek(&mut [0]).ok()
+        });
+    }
+    let after = server.metric("process_open_fds ");
+    assert!(after < before + 8, "{before} descriptors became {after}");
 }
 
 #[tokio::test]

@@ -42,8 +42,7 @@ impl AcceptLoop {
         while !self.is_closed() {
             match self.listener.socket.accept() {
                 Ok((socket, address)) => {
-                    let slot = self.slots.take(&socket);
-                    let Some(slot) = slot.or_else(|| self.wait_for_slot()) else {
+                    let Some((socket, slot)) = self.admit(socket) else {
                         continue;
                     };
                     first = (first + 1) % self.workers.len();
@@ -64,6 +63,13 @@ impl AcceptLoop {
         self.stopping.load(Ordering::Acquire)
     }
 
+    fn admit(&mut self, socket: Socket) -> Option<(Socket, ConnectionSlot)> {
+        match self.slots.take(&socket) {
+            Some(slot) => Some((socket, slot)),
+            None => self.wait_for_slot(&socket),
+        }
+    }
+
     fn failed(&mut self, error: &io::Error) {
         let address = &self.listener.address;
         if self.is_closed() {
@@ -74,7 +80,10 @@ impl AcceptLoop {
             // The client closed the connection before it was accepted.
             io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted => {}
             io::ErrorKind::WouldBlock => self.close_newest_clients(),
-            _ if descriptors::are_exhausted(error) => drop(self.wait_for_slot()),
+            _ if descriptors::are_exhausted(error) => {
+                let listener = self.listener.clone();
+                self.wait_for_slot(&listener.socket);
+            }
             _ => {
                 tracing::warn!(%error, address, "accept failed");
                 thread::sleep(RETRY_DELAY);
@@ -85,7 +94,10 @@ impl AcceptLoop {
     /// Waits for a free connection slot. New clients wait in the backlog meanwhile: as with etcd,
     /// they are connected but not served. Returns `None` if the listener is closed before a slot is
     /// free.
-    fn wait_for_slot(&mut self) -> Option<ConnectionSlot> {
+    ///
+    /// The slot belongs to the returned duplicate of `socket`, which has taken the freed descriptor.
+    /// The original's descriptor is part of a reserve.
+    fn wait_for_slot(&mut self, socket: &Socket) -> Option<(Socket, ConnectionSlot)> {
         if self
             .warned_at
             .is_none_or(|warned_at| warned_at.elapsed() > WARNING_INTERVAL)
@@ -98,22 +110,15 @@ impl AcceptLoop {
             self.warned_at = Some(Instant::now());
         }
         while !self.is_closed() {
-            if let Some(slot) = self
-                .lowest_free_fd()
-                .and_then(|free| self.slots.take(&free))
+            if let Ok(duplicate) = socket.try_clone()
+                && let Some(slot) = self.slots.take(&duplicate)
             {
-                return Some(slot);
+                return Some((duplicate, slot));
             }
             self.close_newest_clients();
             thread::sleep(RETRY_DELAY);
         }
         None
-    }
-
-    /// Duplicates the listener's socket. The duplicate gets the lowest free descriptor, which tells
-    /// the caller that number.
-    fn lowest_free_fd(&self) -> Option<Socket> {
-        self.listener.socket.try_clone().ok()
     }
 
     /// Closes the newest client connections until the descriptors reserved for files are free.
