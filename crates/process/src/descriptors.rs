@@ -21,13 +21,6 @@ const LIMIT_MIN: u64 = 150;
 /// Reserved for the tables of a flush or compaction, for snapshots in transfer, and for outgoing
 /// connections.
 const RESERVED_FILES: u64 = 32;
-/// Each segment of the raft log stays open, and there are many while a snapshot is sent.
-const SEGMENTS_SHARE: u64 = 16;
-const SEGMENTS_MAX: u64 = 1000;
-/// RocksDB rounds up the capacity of each shard of its table cache.
-const TABLE_CACHE_SHARDS: u64 = 64;
-/// Even at the lowest limit, clients get the rest.
-const RESERVED_PERCENT_MAX: u64 = 55;
 /// Reserved for incoming connections from other members.
 const RESERVED_PEERS: usize = 24;
 /// Reserved for health probes and scrapes on the metrics URLs.
@@ -38,11 +31,13 @@ const FREE_MIN: u64 = 8;
 /// `FREE_MIN`. Testing with one is not enough, because a thread that waits in `accept` occupies the
 /// lowest free descriptor even before a connection arrives.
 const SPARES: usize = 4;
-/// RocksDB may use `1 / TABLES_SHARE` of the descriptor limit for open table files. That number is
-/// clamped between `TABLES_MIN` and `TABLES_MAX`.
-const TABLES_SHARE: u64 = 8;
-const TABLES_MAX: u64 = 1000;
-const TABLES_MIN: u64 = 20;
+/// `1 / STORE_SHARE` of the limit is reserved for the files that stay open: RocksDB's tables and the
+/// segments of the raft log. That number is clamped between `STORE_MIN` and `STORE_MAX`.
+const STORE_SHARE: u64 = 8;
+const STORE_MAX: u64 = 1250;
+const STORE_MIN: u64 = 20;
+/// The tables' part of that reserve.
+const TABLES_PERCENT: u64 = 80;
 
 /// Every RPC thread needs a few descriptors, so at most one thread is started per `THREADS_SHARE`
 /// descriptors.
@@ -121,7 +116,7 @@ impl ConnectionSlots {
     }
 
     fn take_below(&self, descriptor: RawFd, limit: u64) -> Option<ConnectionSlot> {
-        let reserved = files(limit) + (RESERVED_PEERS + RESERVED_PROBES) as u64;
+        let reserved = RESERVED_FILES + store(limit) + (RESERVED_PEERS + RESERVED_PROBES) as u64;
         let is_client = self.share == ListenerClass::Clients;
         let slot = |reserve| ConnectionSlot { reserve, is_client };
         if leaves_free(descriptor, reserved, limit) {
@@ -171,7 +166,7 @@ pub fn raise() -> anyhow::Result<()> {
 
 /// Number of tables that RocksDB may keep open.
 pub fn tables_max() -> i32 {
-    i32::try_from(tables(limit())).unwrap_or(i32::MAX)
+    i32::try_from(store(limit()) * TABLES_PERCENT / 100).unwrap_or(i32::MAX)
 }
 
 /// Maximum number of RPC threads.
@@ -179,16 +174,8 @@ pub fn threads_max() -> usize {
     usize::try_from(limit() / THREADS_SHARE).unwrap_or(usize::MAX)
 }
 
-/// The reserve for files.
-fn files(limit: u64) -> u64 {
-    let segments = (limit / SEGMENTS_SHARE).min(SEGMENTS_MAX);
-    let wanted = RESERVED_FILES + segments + tables(limit).next_multiple_of(TABLE_CACHE_SHARDS);
-    let all_max = limit.saturating_mul(RESERVED_PERCENT_MAX) / 100;
-    wanted.min(all_max.saturating_sub((RESERVED_PEERS + RESERVED_PROBES) as u64))
-}
-
-fn tables(limit: u64) -> u64 {
-    (limit / TABLES_SHARE).clamp(TABLES_MIN, TABLES_MAX)
+fn store(limit: u64) -> u64 {
+    (limit / STORE_SHARE).clamp(STORE_MIN, STORE_MAX)
 }
 
 /// Whether an error means that no descriptor is free, in this process or in the whole system.
@@ -199,6 +186,15 @@ pub fn are_exhausted(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_get_all_but_the_documented_reserve() {
+        let clients = ConnectionSlots::of(ListenerClass::Clients);
+        for (limit, share) in [(256, 160), (1024, 832), (65_536, 64_222)] {
+            let refused = (0..RawFd::MAX).find(|it| clients.take_below(*it, limit).is_none());
+            assert_eq!(refused, Some(share));
+        }
+    }
 
     #[test]
     fn slots_reserved_for_peers_and_probes_stay_available() {
@@ -214,7 +210,7 @@ mod tests {
             let full = full.unwrap();
             // Despite the reserves, clients get more than 40 % of the descriptors.
             assert!(full as u64 > limit * 2 / 5, "{limit}: {full}");
-            let files = files(limit);
+            let files = RESERVED_FILES + store(limit);
             let mut next = full + i32::try_from(files - FREE_MIN).unwrap();
             let mut taken = Vec::new();
             for (places, reserved) in [(&probes, RESERVED_PROBES), (&peers, RESERVED_PEERS)] {

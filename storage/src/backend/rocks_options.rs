@@ -26,6 +26,9 @@ const ARENA_BLOCK_BYTES: usize = 4 << 10;
 /// The family `cur` (the current version of each key) isn't part of dbSize, so its memtable may
 /// grow in larger steps.
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
+/// RocksDB rounds up the capacity of each shard of its table cache. With its default of 64 shards,
+/// 64 files would stay open, however low the limit.
+const FILES_PER_SHARD_MIN: i32 = 8;
 /// Larger blocks compress better, but each lookup decompresses a whole block.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
@@ -99,6 +102,8 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
     options.set_max_open_files(storage.open_files_max);
+    let shards = (storage.open_files_max / FILES_PER_SHARD_MIN).max(1);
+    options.set_table_cache_num_shard_bits(shards.ilog2().cast_signed());
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_max_subcompactions(1);
     options.set_bytes_per_sync(BYTES_PER_SYNC);

@@ -394,3 +394,23 @@ fn indexes_do_not_count_as_data_but_leases_do() {
     assert!(data_after(Family::Meta, meta::LEASE_KEY) < 20_000);
     assert!(data_after(Family::Meta, meta::LEASE) > 110_000);
 }
+
+#[test]
+fn a_low_limit_of_open_files_holds() {
+    let directory = TempDir::new().unwrap();
+    let mut options = options(directory.path());
+    options.open_files_max = 25;
+    let rocks = Rocks::open(&options).unwrap();
+    let manual = [("disable_auto_compactions", "true")];
+    rocks.database.set_options(Family::Log, &manual).unwrap();
+    for number in 0..80 {
+        rocks.write(&row(Family::Log, number, Some(b"v"))).unwrap();
+        rocks.flush().unwrap();
+    }
+    let store = directory.path().canonicalize().unwrap();
+    let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let open = open.filter_map(|descriptor| descriptor.path().read_link().ok());
+    let tables = open.filter(|file| file.extension().is_some_and(|it| it == "sst"));
+    let count = tables.filter(|file| file.starts_with(&store)).count();
+    assert!((10..=25).contains(&count), "{count}");
+}
