@@ -73,8 +73,12 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         // Keep the log short, so that the server often flushes the store and purges the log.
-        let (target, points) =
-            build::server(&["--snapshot-count=200", "--snapshot-catchup-entries=10"]);
+        let (target, points) = build::server(&[
+            "--snapshot-count=200",
+            "--snapshot-catchup-entries=10",
+            // Only a compaction of several steps reaches the failpoints between them.
+            "--compaction-batch-limit=20",
+        ]);
         Self {
             points,
             run: Rounds::new(SEED).brief(),
