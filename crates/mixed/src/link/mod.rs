@@ -126,7 +126,7 @@ impl Links {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::{outbox::Lane, *};
     use futures_util::future::BoxFuture;
     use sternpost_raft::peer::Connection;
@@ -149,7 +149,7 @@ mod tests {
     }
 
     /// The links of the member 2, and that to the active etcd member 3.
-    fn links() -> (Links, Arc<Link>) {
+    pub(crate) fn links() -> (Links, Arc<Link>) {
         let links = Links {
             dial: Arc::new(ListsMembers),
             own_urls: String::new(),

@@ -137,7 +137,7 @@ impl PeerChannel for EtcdChannel {
 
     fn append_one(&self, request: pb::AppendRequest) -> Call<'_, pb::AppendResponse> {
         Box::pin(async move {
-            let sent = Pending::send(&self.0, &request)?;
+            let mut sent = Pending::send(&self.0, &request)?;
             sent.answer(&self.0, &mut self.0.acks.subscribe()).await
         })
     }

@@ -60,7 +60,7 @@ pub(super) async fn export(
     };
     // Rejections from before the snapshot are outdated.
     link.acks.send_modify(|acks| acks.rejected.clear());
-    let (sent, mut acks) = (Pending::send(link, &check)?, link.acks.subscribe());
+    let (mut sent, mut acks) = (Pending::send(link, &check)?, link.acks.subscribe());
     let answer = timeout(ACKNOWLEDGED_WITHIN, sent.answer(link, &mut acks)).await;
     Ok(match answer.map_err(|_| PeerError::TimedOut)??.outcome {
         Some(Outcome::HigherVote(theirs)) => theirs,

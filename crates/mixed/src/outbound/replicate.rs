@@ -19,7 +19,10 @@ use sternpost_proto::{
     internal::{self as pb, append_response::Outcome, log_entry::Payload},
 };
 use sternpost_raft::peer::{Incoming, PeerError};
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 
 /// After this long without a response, the follower is asked again how far its log goes.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -40,6 +43,8 @@ pub(super) struct Pending {
     /// only shows that a message was lost.
     is_first: bool,
     bytes: usize,
+    /// When to ask again, once the response is awaited. Other messages don't postpone it.
+    ask_at: Option<Instant>,
 }
 
 fn append(term: u64, previous: pb::LogId) -> Message {
@@ -111,6 +116,7 @@ impl Pending {
             heartbeat: if is_proof { 0 } else { acks.heartbeats },
             is_first: false,
             bytes,
+            ask_at: None,
         };
         Ok((pending, messages))
     }
@@ -157,7 +163,7 @@ impl Pending {
 
     /// Waits for the response. Cancel-safe.
     pub(super) async fn answer(
-        &self,
+        &mut self,
         link: &Link,
         acks: &mut watch::Receiver<Acks>,
     ) -> Result<pb::AppendResponse, PeerError> {
@@ -165,20 +171,26 @@ impl Pending {
             if let Some(outcome) = self.outcome(&acks.borrow_and_update(), link.id()) {
                 return outcome;
             }
+            let ask_at = *self
+                .ask_at
+                .get_or_insert_with(|| Instant::now() + ASK_AGAIN_AFTER);
             tokio::select! {
                 _ = acks.changed() => {}
-                () = sleep(ASK_AGAIN_AFTER) => self.ask_again(link)?,
+                () = sleep_until(ask_at) => self.ask_again(link)?,
             }
         }
     }
 
-    fn ask_again(&self, link: &Link) -> Result<(), PeerError> {
+    fn ask_again(&mut self, link: &Link) -> Result<(), PeerError> {
+        self.ask_at = None;
+        // Of the responses in one batch, etcd sends only the last, so that one must show a conflict.
+        let may_conflict = self.is_first && self.previous.index > link.acks.borrow().matched;
         let request = pb::AppendRequest {
             vote: Some(pb::Vote {
                 term: self.term,
                 ..pb::Vote::default()
             }),
-            previous: self.last,
+            previous: may_conflict.then_some(self.previous).or(self.last),
             ..pb::AppendRequest::default()
         };
         Self::send(link, &request).map(drop)
@@ -221,7 +233,7 @@ impl Replication {
             let has_room = self.pending.len() < PENDING_MAX && bytes < PENDING_BYTES_MAX;
             let may_send = self.pending.is_empty() || self.has_matched && has_room;
             let requests = self.requests.as_mut().filter(|_| may_send);
-            let oldest = self.pending.front();
+            let oldest = self.pending.front_mut();
             tokio::select! {
                 biased;
                 Some(answer) = async { Some(oldest?.answer(&self.link, &mut self.acks).await) } => {
