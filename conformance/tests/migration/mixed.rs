@@ -151,6 +151,22 @@ async fn each_kind_of_leader_sends_the_other_kind_a_snapshot() {
     }
 }
 
+/// etcd proposes nothing if the last entry that it has applied is more than 5,000 entries old.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_writes_after_a_snapshot_in_an_idle_cluster() {
+    let mut cluster = mixed(1);
+    cluster.make_leader(OURS).await;
+    cluster.kill(THEIRS);
+    for _ in 0..4 {
+        write_many(&cluster, OURS).await;
+    }
+    cluster.start(THEIRS);
+    let log = cluster.member(THEIRS).log_text();
+    assert_eq!(log.matches("\"applied snapshot\"").count(), 1);
+    ctl(&cluster, THEIRS, "put key value");
+    cluster.wait_equal().await;
+}
+
 fn assert_same_state(cluster: &Cluster, queries: &[&str]) {
     for query in queries {
         let [ours, theirs] = [OURS, THEIRS].map(|nth| {

@@ -156,7 +156,7 @@ impl Mixed {
             let decided = stage.wait_for(|stage| *stage != Stage::Undecided);
             let is_mixed = decided.await.is_ok_and(|it| *it != Stage::Native);
             if is_mixed {
-                tokio::join!(exchange(&own), follower);
+                tokio::join!(exchange(&own), follower, own.propose_after_snapshots());
             }
         };
         let closed = link.closed.clone();

@@ -92,6 +92,19 @@ pub(crate) fn request_of(command: &Bytes, term: u64) -> anyhow::Result<Bytes> {
     Ok(joined(&request, &extension))
 }
 
+/// A proposal that changes nothing, as an etcd member would send it.
+pub(crate) fn without_effect() -> Entry {
+    let request = request::of(Verb::LeaseCheckpoints(LeaseCheckpoints::default()), true);
+    let header = RequestHeader {
+        id: rand::random(),
+        ..RequestHeader::default()
+    };
+    Entry {
+        data: encode(request, header).into(),
+        ..Entry::default()
+    }
+}
+
 fn encode(request: Request, header: RequestHeader) -> Vec<u8> {
     let request = InternalRaftRequest {
         id: 0,

@@ -2,7 +2,7 @@
 
 use super::{Local, follower::Follower};
 use crate::{
-    codec::{change, frame::TRANSFER},
+    codec::{change, entry, frame::TRANSFER},
     link::Link,
 };
 use anyhow::{Context as _, bail};
@@ -195,6 +195,17 @@ impl Inbox {
         }
         // A proposal counts as abandoned once nothing waits for it.
         tokio::spawn(timeout(self.local.request_timeout, join_all(proposals)));
+    }
+
+    /// Proposes an entry after each snapshot that the member has received. Never returns.
+    ///
+    /// etcd counts only entries as applied, and proposes nothing while it seems more than 5,000
+    /// behind. In an idle cluster, it would refuse every write, and never finish its start.
+    pub(crate) async fn propose_after_snapshots(&self) {
+        loop {
+            self.link.exported.notified().await;
+            self.propose(vec![entry::without_effect()]);
+        }
     }
 
     async fn change(self, proposed: Entry) -> Option<()> {

@@ -37,6 +37,8 @@ pub(crate) struct Link {
     pub(crate) status: watch::Sender<Status>,
     /// Notified when the member should be probed before the next regular time.
     pub(crate) recheck: Notify,
+    /// Notified when the member has received a snapshot.
+    pub(crate) exported: Notify,
     pub(crate) outbox: Outbox,
     pub(crate) acks: watch::Sender<Acks>,
     /// The newest term in which the member has sent entries or a heartbeat as etcd.
@@ -99,6 +101,7 @@ impl Links {
                 http: Http::new(self.dial.clone(), urls, Some((caller, &self.own_urls))),
                 status: watch::Sender::default(),
                 recheck: Notify::new(),
+                exported: Notify::new(),
                 outbox: Outbox::default(),
                 acks: watch::Sender::default(),
                 led_in: AtomicU64::new(0),

@@ -50,6 +50,7 @@ pub(super) async fn export(
         posted = post(link, &message, view) => posted.map_err(|why| PeerError::Broken(why.to_string()))?,
         () = silence(link) => return Err(PeerError::TimedOut),
     }
+    link.exported.notify_one();
     let check = pb::AppendRequest {
         vote: Some(vote),
         previous: Some(pb::LogId {
