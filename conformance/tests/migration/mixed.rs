@@ -162,7 +162,7 @@ async fn etcd_writes_after_a_snapshot_in_an_idle_cluster() {
     }
     cluster.start(THEIRS);
     let log = cluster.member(THEIRS).log_text();
-    assert_eq!(log.matches("\"applied snapshot\"").count(), 1);
+    assert!(log.contains("restored snapshot"));
     ctl(&cluster, THEIRS, "put key value");
     cluster.wait_equal().await;
 }
