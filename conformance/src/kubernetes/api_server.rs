@@ -87,6 +87,22 @@ impl ApiServer {
         (answer.status == 200).then_some(answer.body)
     }
 
+    /// Lists objects. Like client-go, asks again after status 429, which the API server sends while
+    /// it refills its watch cache, for example after a watch has resumed at a compacted revision.
+    ///
+    /// # Panics
+    /// On any other error, or when the cache doesn't become ready.
+    #[must_use]
+    pub fn list(&self, path: &str) -> String {
+        let answer = wait::until("the watch cache is ready", START_LIMIT, || {
+            let answer = self.credentials.get(&self.endpoint, path);
+            let answer = answer.expect("the API server responds");
+            (answer.status != 429).then_some(answer)
+        });
+        assert_eq!(answer.status, 200, "{}", answer.body);
+        answer.body
+    }
+
     /// Creates an object from its JSON.
     ///
     /// # Panics

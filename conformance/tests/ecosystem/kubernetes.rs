@@ -149,7 +149,7 @@ fn the_api_server_goes_on_with_the_store_of_the_previous_release() {
     let api_server =
         |store: &Target| ApiServer::start(&[format!("--etcd-servers=http://{}", store.endpoint())]);
     let objects = |server: &ApiServer| {
-        let list = server.get(OLD_OBJECTS).expect("the list is served");
+        let list = server.list(OLD_OBJECTS);
         serde_json::from_str::<serde_json::Value>(&list).expect("it is JSON")["items"].take()
     };
 

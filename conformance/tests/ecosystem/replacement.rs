@@ -48,7 +48,7 @@ fn replace(version: &str, size: usize, way: Way, order: Order) {
         drop(guard);
         writer.join().expect("the writer never panics")
     });
-    let listed = server.get(CONFIG_MAPS).expect("the API server lists");
+    let listed = server.list(CONFIG_MAPS);
     assert!(!created.is_empty());
     for name in &created {
         assert!(listed.contains(&format!("\"{name}\"")), "{name} is lost");
