@@ -299,15 +299,16 @@ async fn files_that_are_missing_swapped_or_old_are_never_served() {
     with(&dataset, "the manifest of an earlier session", &store).await;
 }
 
-/// Whether the last log line names the damaged file, or the manifest that lists it.
+/// Whether the last log line names the damaged file, or the manifest that lists it. Where RocksDB
+/// names neither, the line must name the store.
 fn names_file(verdict: &Verdict, file: &Path) -> bool {
     let line = verdict.line();
-    let current = name(file).ends_with("CURRENT") && line.contains("/member/state");
+    let is_unnamed = name(file).ends_with("CURRENT") || line.contains("properties unsorted");
     matches!(verdict, Verdict::Harmless)
         || line.contains(&name(file))
         || line.contains("or in one of the files that it lists")
         || line.contains("in one of the .sst files that")
-        || current
+        || (is_unnamed && line.contains("/member/state"))
 }
 
 fn manifest(dataset: &Dataset) -> PathBuf {
