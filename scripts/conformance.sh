@@ -52,6 +52,7 @@ scripts/conda.sh kubernetes-client kubectl
 export NEXTEST_PROFILE=long NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-2}
 readonly BLACK_BOX='package(sternpost-conformance)'
 readonly FAILPOINTS='test(/^failpoints::|::a_member_diverges$|^traces::a_delay_appears/)'
+readonly DOCTOR='test(/^doctor_(member|cluster)::/)'
 names=("$@") outcome=0 has_run=
 run() {
     scripts/nextest.sh --run-ignored all --no-tests=pass "$@" "${names[@]}" || outcome=1
@@ -62,9 +63,10 @@ run() {
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM}
 echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
 SEEDS=${SEEDS:-1-2000} run -E "not $BLACK_BOX or $FAILPOINTS"
+STERNPOST_DOCTOR_SECURED=1 run -E "$DOCTOR and $FAILPOINTS"
 [ -z "${SHIPPED:-}" ] || export STERNPOST_BIN=$SHIPPED
 run -E "$BLACK_BOX and not $FAILPOINTS"
-STERNPOST_DOCTOR_SECURED=1 run -E 'test(/^doctor_(member|cluster)::/)'
+STERNPOST_DOCTOR_SECURED=1 run -E "$DOCTOR and not $FAILPOINTS"
 run --test ecosystem --no-capture
 [ -n "$has_run" ] || { echo "No test has run." >&2; exit 1; }
 exit $outcome
