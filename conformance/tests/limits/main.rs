@@ -4,6 +4,7 @@ mod descriptors;
 mod http2;
 mod instructions;
 mod memory;
+mod priority;
 mod readers;
 mod slow_follower;
 mod space_cycle;

@@ -1,7 +1,5 @@
-//! Tests watches that need many reads from disk. The reads must not block other requests, and must
-//! not have a lower priority than the writes that they have to keep up with.
+//! Tests watches that need many reads from disk. The reads must not block other requests.
 
-use std::fs;
 use std::time::Duration;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::disk::faults::{Fault, Faults};
@@ -28,7 +26,7 @@ async fn previous_values_of_new_events() {
     };
     let deleted = timeout(ANSWER_LIMIT, client.kv.delete_range(delete)).await;
     deleted.expect("not blocked").expect("keys are deleted");
-    let events = receive_after_held_reads(&faults, &target, client, watch).await;
+    let events = receive_after_held_reads(&faults, client, watch).await;
     for (number, event) in (0..).zip(events) {
         assert_eq!(
             event.prev_kv.expect("a previous value").value,
@@ -42,7 +40,7 @@ async fn events_from_the_history() {
     let (faults, target) = start_with_held_values().await;
     let mut client = target.client().await;
     let watch = watch(&mut client, 1).await;
-    let events = receive_after_held_reads(&faults, &target, client, watch).await;
+    let events = receive_after_held_reads(&faults, client, watch).await;
     for (number, event) in (0..).zip(events) {
         assert_eq!(event.kv.expect("a key").value, value(number));
     }
@@ -94,7 +92,6 @@ async fn watch(client: &mut Client, start_revision: i64) -> Streaming<pb::WatchR
 /// each key.
 async fn receive_after_held_reads(
     faults: &Faults,
-    target: &Target,
     mut client: Client,
     mut watch: Streaming<pb::WatchResponse>,
 ) -> Vec<Event> {
@@ -106,11 +103,6 @@ async fn receive_after_held_reads(
     };
     let answer = timeout(ANSWER_LIMIT, client.kv.range(range)).await;
     answer.expect("not blocked").expect("a range is answered");
-    let (readers, rpc) = (
-        nice_values(target, "watch-read"),
-        nice_values(target, "rpc-0"),
-    );
-    assert_eq!(readers.last(), Some(&rpc[0]));
     faults.disarm();
     let mut events = Vec::new();
     while events.len() < usize::from(KEYS) {
@@ -118,18 +110,4 @@ async fn receive_after_held_reads(
         events.extend(answer.expect("the stream goes on").events);
     }
     events
-}
-
-/// The nice values of the server's threads with this name, in ascending order.
-fn nice_values(target: &Target, name: &str) -> Vec<i32> {
-    let threads = fs::read_dir(format!("/proc/{}/task", target.pid()));
-    let nice = |thread: fs::DirEntry| {
-        let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
-        let (_, fields) = stat.split_once(&format!("({name}) "))?;
-        fields.split(' ').nth(16)?.parse().ok()
-    };
-    let threads = threads.expect("the server runs").flatten();
-    let mut values: Vec<_> = threads.filter_map(nice).collect();
-    values.sort_unstable();
-    values
 }

@@ -16,7 +16,7 @@ use std::{
     thread,
 };
 use sternpost_config::Config;
-use sternpost_process::priority::Background;
+use sternpost_process::batching;
 use tokio::sync::oneshot;
 
 /// bcrypt ignores the bytes of a password after this length.
@@ -123,8 +123,7 @@ fn start() -> SyncSender<Job> {
 }
 
 fn work(jobs: &Mutex<Receiver<Job>>) {
-    // Requests of clients that are already logged in have priority.
-    Background::Passwords.apply_to_this_thread();
+    batching::reset_this_thread();
     loop {
         let job = jobs.lock().recv();
         match job {

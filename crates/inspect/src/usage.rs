@@ -130,7 +130,6 @@ impl Usage {
     /// Runs censuses and counts writes on the calling thread, until the member stops or a read
     /// fails.
     pub fn run(&self, store: &ReadHandle, stops: impl Fn() -> bool) -> Result<(), ReadError> {
-        sternpost_process::priority::Background::Long.apply_to_this_thread();
         let (mut census, mut step_at) = (None, Instant::now());
         let (mut writes, mut window_begun) = (FrequentPrefixes::default(), Instant::now());
         let mut next = Revision::new(store.view().revision() + 1, 0);

@@ -86,6 +86,12 @@ impl WriteLoad {
     }
 }
 
+/// Gives a new thread the normal policy. A thread inherits the policy of the one that starts it, and
+/// would keep it after the load has ended.
+pub fn reset_this_thread() {
+    change_policy(libc::SCHED_BATCH, libc::SCHED_OTHER);
+}
+
 /// The policy of a thread, or with 0 of the calling thread.
 #[expect(unsafe_code, reason = "rustix has no scheduling policies")]
 fn policy(thread: libc::pid_t) -> libc::c_int {
@@ -128,6 +134,18 @@ mod tests {
         assert_eq!(policy_after(&load, &[], idle), libc::SCHED_OTHER);
         // The next write doesn't continue the old average.
         assert_eq!(policy_after(&load, &[1], now), libc::SCHED_OTHER);
+    }
+
+    #[test]
+    fn a_new_thread_can_drop_the_inherited_policy() {
+        policy_after(&WriteLoad::new(), &[1000], Duration::ZERO);
+        let thread = std::thread::spawn(|| {
+            let inherited = policy(0);
+            reset_this_thread();
+            (inherited, policy(0))
+        });
+        let policies = thread.join().unwrap();
+        assert_eq!(policies, (libc::SCHED_BATCH, libc::SCHED_OTHER));
     }
 
     #[test]

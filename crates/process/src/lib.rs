@@ -7,5 +7,4 @@ pub mod batching;
 pub mod descriptors;
 pub mod logging;
 pub mod memory;
-pub mod priority;
 pub mod progress;

@@ -12,7 +12,7 @@ use std::{
     },
     thread,
 };
-use sternpost_process::priority::Background;
+use sternpost_process::batching;
 use tokio::runtime::Handle;
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
@@ -34,8 +34,8 @@ struct Worker {
 
 impl HandshakeThreads {
     /// Connections from members get one thread, because their handshakes are few and urgent.
-    /// Connections from clients get half as many threads as there are cores. The client threads run
-    /// at background priority, so that established connections are served first.
+    /// Connections from clients get half as many threads as there are cores, which leaves CPU time
+    /// for established connections.
     pub fn of(side: Side) -> Self {
         Self {
             side,
@@ -68,7 +68,7 @@ fn start(side: Side) -> Vec<Worker> {
         Side::Members => 1,
         Side::Clients => thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
     };
-    let started: io::Result<Vec<_>> = (0..count).map(|_| Worker::start(side)).collect();
+    let started: io::Result<Vec<_>> = (0..count).map(|_| Worker::start()).collect();
     started.unwrap_or_else(|error| {
         tracing::warn!(%error, "can't start threads for TLS handshakes; handshakes may delay other requests");
         Vec::new()
@@ -76,7 +76,7 @@ fn start(side: Side) -> Vec<Worker> {
 }
 
 impl Worker {
-    fn start(side: Side) -> io::Result<Self> {
+    fn start() -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -86,9 +86,7 @@ impl Worker {
         thread::Builder::new()
             .name("handshakes".to_owned())
             .spawn(move || {
-                if side == Side::Clients {
-                    Background::Long.apply_to_this_thread();
-                }
+                batching::reset_this_thread();
                 runtime.block_on(ended.cancelled());
             })?;
         Ok(Self {

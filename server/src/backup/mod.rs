@@ -1,7 +1,7 @@
 //! Takes the cluster's backups: scheduled full backups, and an archive of all changes between them.
 //!
 //! `cluster::backup_duty` selects the one member that does this. The work runs on a dedicated
-//! low-priority thread.
+//! thread.
 //!
 //! - `tasks` opens the backup location and runs the tasks below for as long as this member is
 //!   selected. They share a `session`. `failures` reports their errors and delays their retries.
@@ -32,7 +32,6 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::SystemTime};
 use sternpost_config::Config;
-use sternpost_process::priority::Background;
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -93,7 +92,6 @@ impl Backups {
 impl Context {
     /// Blocks until the member stops.
     fn run(&self, published: &CancellationToken) {
-        Background::Long.apply_to_this_thread();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = match builder.enable_all().build() {
             Ok(runtime) => runtime,

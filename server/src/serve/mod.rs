@@ -42,7 +42,6 @@ use sternpost_datadir::bootstrap::{self, DataDir};
 use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
-use sternpost_process::priority::Background;
 use sternpost_telemetry::traces;
 use sternpost_tls::Tls;
 use tokio::signal::unix::SignalKind;
@@ -198,7 +197,6 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     report::starting(&config, &dir);
     tracing::info!(bytes = config.memory().limit, "memory limit");
     allocator::fit_into(config.memory().limit);
-    start_engine_threads();
     start_telemetry(&config);
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
@@ -440,18 +438,4 @@ async fn close(
     stop_member(services).await;
     peers.stop();
     report::closing(&member.config, "closed etcd server");
-}
-
-/// Starts RocksDB's threads with background priority. Otherwise, during a flush, they would compete
-/// with requests for the CPU, and a put would wait a few milliseconds on each thread that handles
-/// it.
-fn start_engine_threads() {
-    let start = || {
-        Background::Long.apply_to_this_thread();
-        sternpost_storage::start_engine_threads();
-    };
-    // If this thread can't be started, RocksDB starts its threads when the store is opened.
-    if let Ok(thread) = std::thread::Builder::new().spawn(start) {
-        let _ = thread.join();
-    }
 }

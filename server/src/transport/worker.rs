@@ -24,9 +24,8 @@ use std::{
     thread,
     time::Duration,
 };
-use sternpost_process::batching::WRITE_LOAD;
+use sternpost_process::batching::{self, WRITE_LOAD};
 use sternpost_process::descriptors::ConnectionSlot;
-use sternpost_process::priority::Background;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -94,13 +93,12 @@ impl Worker {
     ) -> io::Result<(Self, thread::JoinHandle<()>)> {
         let (queue, incoming) = mpsc::unbounded_channel();
         let live = Connections::new(budget);
-        // `on_thread_start` applies only to the runtime's blocking pool. The RPC thread itself is
-        // started below and keeps its priority.
+        // `on_thread_start` applies only to the runtime's blocking pool.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(EVENT_INTERVAL)
             .on_thread_park(|| WRITE_LOAD.adapt_this_thread())
-            .on_thread_start(|| Background::Long.apply_to_this_thread())
+            .on_thread_start(batching::reset_this_thread)
             .build()?;
         let connections = live.clone();
         let thread = thread::Builder::new()

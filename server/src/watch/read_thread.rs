@@ -1,19 +1,19 @@
 //! A thread for the long reads of a hub.
 //!
-//! The runtime's blocking pool doesn't suit these reads, because its threads have a low priority.
-//! Watchers need them at the rate of the writes. If writes took precedence, watchers that fell behind
-//! on busy cores would never catch up.
+//! Watchers need these reads at the rate of the writes, so they don't queue in the read pool. The hub
+//! owns the thread, so no read keeps the store open after the hub has ended.
 
 use std::{
     io,
     sync::mpsc,
     thread::{self, JoinHandle},
 };
+use sternpost_process::batching;
 use tokio::sync::oneshot;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Starts with the first read, and inherits the priority of the thread that requests it.
+/// Starts with the first read.
 #[derive(Default)]
 pub struct ReadThread {
     running: Option<(mpsc::Sender<Job>, JoinHandle<()>)>,
@@ -49,6 +49,9 @@ impl Drop for ReadThread {
 fn start() -> io::Result<(mpsc::Sender<Job>, JoinHandle<()>)> {
     let (jobs, queue) = mpsc::channel::<Job>();
     let builder = thread::Builder::new().name("watch-read".to_owned());
-    let thread = builder.spawn(move || queue.into_iter().for_each(|job| job()))?;
+    let thread = builder.spawn(move || {
+        batching::reset_this_thread();
+        queue.into_iter().for_each(|job| job());
+    })?;
     Ok((jobs, thread))
 }

@@ -29,7 +29,6 @@ pub(crate) use memory::ROWS;
 pub(crate) use open::{open, open_read_only};
 #[cfg(test)]
 pub(crate) use rocks::Rocks;
-pub use rocks_options::start_engine_threads;
 pub use threads::read_on_threads;
 pub(crate) use timed::Timed;
 

@@ -8,7 +8,7 @@ use crate::{
 };
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
-    ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options, WriteBufferManager,
+    ColumnFamilyDescriptor, DBCompressionType, LogLevel, Options, WriteBufferManager,
 };
 
 /// The maximum number of memtables of a family, including those that wait for a flush. RocksDB
@@ -69,7 +69,7 @@ const FILES_PER_STEP: u64 = 8;
 /// The manifest lists each change of the files. RocksDB starts a new one at this size, or at six times
 /// the size of a new one if that is more. By default it could grow to 1 GiB.
 const MANIFEST_BYTES: usize = 256 << 10;
-/// One flush and one compaction.
+/// One flush and one compaction. Compactions run one at a time, so that only one needs free space.
 const BACKGROUND_JOBS: i32 = 2;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
@@ -132,18 +132,6 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
 /// cache. The raft crate normally flushes earlier, so only bursts of writes reach this limit.
 fn memtable_bytes_max(storage: &StorageOptions) -> usize {
     (4 * storage.write_buffer_bytes).max(16 << 20)
-}
-
-/// Starts one flush thread and one compaction thread, which all databases in the process share. The
-/// threads inherit the priority of the calling thread. Without this call, they are started when a
-/// database is opened. Compactions run one at a time, so that only one needs free space.
-pub fn start_engine_threads() {
-    let Ok(mut env) = Env::new() else {
-        // Ignore the error. It is reported later, when a database is opened.
-        return;
-    };
-    env.set_high_priority_background_threads(1);
-    env.set_low_priority_background_threads(1);
 }
 
 /// Returns the options of all column families.
