@@ -1,4 +1,5 @@
 //! A lease lives at least for the TTL that was returned to the client, even if the leader changes.
+//! Once its revocation is acknowledged, no member reports it as alive.
 
 use pb::LeaseKeepAliveRequest;
 use std::io::Read as _;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use sternpost_conformance::binaries;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
+use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::network::{Network, Protocol, links::Rule};
 use sternpost_conformance::target::Kind;
@@ -216,6 +218,107 @@ async fn a_deposed_leader_returns_no_stale_lease_state() {
             assert_eq!(ttl, expected, "lease {id}");
         }
     }
+}
+
+/// A cluster whose followers acknowledge each write long before the leader has applied it.
+struct SlowLeader {
+    leader: Client,
+    follower: Client,
+    _running: (Cluster, Faults),
+}
+
+impl SlowLeader {
+    /// Starts with the leases 1 to [`LEASES`], for 600 seconds.
+    async fn start() -> Self {
+        /// Longer than etcd waits for a lease's entry to be applied.
+        const SYNC: Duration = Duration::from_millis(1200);
+        let disk = Faults::new();
+        let plan = Plan::new(Kind::Sternpost, SIZE).flag("--election-timeout=5000");
+        let cluster = plan.environment(disk.environment()).start();
+        let nth = cluster.wait_leader().await;
+        RenewedLeases::grant(&cluster, 1, Duration::from_secs(600)).await;
+        let log = cluster.member(nth).wal_dir();
+        disk.arm(Fault::Slow(SYNC), &log.display().to_string());
+        let (leader, follower) = (cluster.client(nth), cluster.client((nth + 1) % SIZE));
+        // The leader treats its disk as fast until it has seen a slow sync.
+        attach(&leader, 0).await;
+        Self {
+            leader,
+            follower,
+            _running: (cluster, disk),
+        }
+    }
+}
+
+/// Attaches the key `k` to a lease, and returns the revision.
+async fn attach(client: &Client, lease: i64) -> i64 {
+    let request = pb::PutRequest {
+        key: "k".into(),
+        lease,
+        ..Default::default()
+    };
+    let answer = client
+        .kv
+        .clone()
+        .put(request)
+        .await
+        .expect("a put is answered");
+    answer.into_inner().header.expect("a header").revision
+}
+
+/// Renews and queries a lease at the same time. Returns both TTLs and the number of keys.
+async fn observe(client: &Client, id: i64) -> (i64, i64, usize) {
+    let mut lease = client.lease.clone();
+    let query = lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: true });
+    let (renewed, left) = tokio::join!(renew(client.clone(), id), query);
+    let left = left.expect("a query is answered").into_inner();
+    (
+        renewed.expect("a renewal is answered"),
+        left.granted_ttl,
+        left.keys.len(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_a_slow_disk_knows_what_followers_have_acknowledged() {
+    let cluster = SlowLeader::start().await;
+    let (id, mut lease) = (1, cluster.follower.lease.clone());
+    let everywhere = async |expected| {
+        let seen = tokio::join!(observe(&cluster.leader, id), observe(&cluster.follower, id));
+        assert_eq!(seen, (expected, expected));
+    };
+    let revoked = lease.lease_revoke(pb::LeaseRevokeRequest { id }).await;
+    revoked.expect("two are a quorum");
+    everywhere((0, 0, 0)).await;
+    let granted = lease
+        .lease_grant(pb::LeaseGrantRequest { id, ttl: 90 })
+        .await;
+    granted.expect("two are a quorum");
+    everywhere((90, 90, 0)).await;
+    attach(&cluster.follower, id).await;
+    everywhere((90, 90, 1)).await;
+}
+
+/// A stream's renewals are answered one at a time. If each waited for a sync, a client with many
+/// leases would lose them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewal_does_not_wait_for_other_entries() {
+    let cluster = SlowLeader::start().await;
+    // On a busy machine, the sync may end first by chance.
+    wait::until_async("renewals overtake a sync", LIMIT, || async {
+        let written = attach(&cluster.follower, 1).await;
+        for client in [&cluster.leader, &cluster.follower] {
+            assert_eq!(renew(client.clone(), 1).await.expect("it leads"), 600);
+        }
+        let read = pb::RangeRequest {
+            key: "k".into(),
+            serializable: true,
+            ..Default::default()
+        };
+        let applied = cluster.leader.kv.clone().range(read).await.ok()?;
+        (applied.into_inner().header?.revision < written).then_some(())
+    })
+    .await;
 }
 
 /// The official Go client, which keeps leases alive.

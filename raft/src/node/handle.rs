@@ -224,7 +224,14 @@ impl RaftNode {
     pub fn is_confirmed_within(&self, time: Duration) -> bool {
         let counters = &self.inner.context.counters;
         let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        counters.is_sole_leader() || now_us().saturating_sub(counters.confirmed_us()) < limit
+        let is_recent = |at_us| now_us().saturating_sub(at_us) < limit;
+        counters.is_sole_leader() || counters.confirmed_us().is_some_and(is_recent)
+    }
+
+    /// On a leader, no unapplied entry after this one of openraft's indexes grants or revokes the
+    /// lease. The entry itself may never be committed. This call is cheap.
+    pub fn last_lease_entry(&self, id: i64) -> u64 {
+        self.inner.context.counters.lease_entries().last(id)
     }
 
     /// The reason why this member can't write, if writes to its log or its store are stalled.

@@ -3,7 +3,7 @@
 //! Reading them never waits and takes no lock, because admission control, response headers and
 //! reads use them for each request.
 
-use super::writing::WriteTracker;
+use super::{lease_entries::LeaseEntries, writing::WriteTracker};
 use crate::types::ProposeError;
 use parking_lot::Mutex;
 use std::{
@@ -43,6 +43,9 @@ pub(crate) struct NodeCounters {
     sole_leader: AtomicBool,
     /// See [`NodeCounters::set_confirmed`]; 0 for never.
     confirmed_us: AtomicU64,
+    /// See [`NodeCounters::give_up_term`]; 0 for none.
+    given_up_term: AtomicU64,
+    lease_entries: LeaseEntries,
     /// How many callers have disabled `sole_leader`. The lock is held while `sole_leader` changes.
     sole_blockers: Mutex<usize>,
     stalled: AtomicBool,
@@ -140,9 +143,12 @@ impl NodeCounters {
         self.term.load(Ordering::Relaxed)
     }
 
-    /// Sets the current term.
+    /// Sets the current term. A confirmation counts only in its own term.
     pub(crate) fn set_term(&self, term: u64) {
-        self.term.store(term, Ordering::Relaxed);
+        if term != self.term() {
+            self.set_confirmed(0);
+            self.term.store(term, Ordering::Release);
+        }
     }
 
     /// Whether this member is the leader and the cluster has no other member, not even a learner.
@@ -184,9 +190,22 @@ impl NodeCounters {
         self.confirmed_us.store(at_us, Ordering::Release);
     }
 
-    /// When a quorum last confirmed this member as the leader.
-    pub(crate) fn confirmed_us(&self) -> u64 {
-        self.confirmed_us.load(Ordering::Acquire)
+    /// Voids the confirmations of `term`. Must be called before a leadership transfer, because the
+    /// successor doesn't wait for an election timeout.
+    pub(crate) fn give_up_term(&self, term: u64) {
+        self.given_up_term.fetch_max(term, Ordering::AcqRel);
+    }
+
+    /// When a quorum last confirmed this member as the leader of the current term.
+    pub(crate) fn confirmed_us(&self) -> Option<u64> {
+        let counts = self.term.load(Ordering::Acquire) > self.given_up_term.load(Ordering::Acquire);
+        let at_us = self.confirmed_us.load(Ordering::Acquire);
+        (counts && at_us != 0).then_some(at_us)
+    }
+
+    /// Where the log last grants or revokes each lease.
+    pub(crate) fn lease_entries(&self) -> &LeaseEntries {
+        &self.lease_entries
     }
 
     /// Tracks how long the current batch of entries has been waiting to be applied.
@@ -237,6 +256,20 @@ mod tests {
         assert_eq!(counters.admit(), Err(ProposeError::Overloaded));
         counters.set_applied(0);
         assert_eq!(counters.admit(), Ok(()));
+    }
+
+    #[test]
+    fn a_transfer_voids_the_confirmations_of_its_term() {
+        let counters = NodeCounters::default();
+        counters.set_term(1);
+        counters.give_up_term(1);
+        counters.set_confirmed(5);
+        assert_eq!(counters.confirmed_us(), None);
+        counters.set_term(2);
+        assert_eq!(counters.confirmed_us(), None);
+        counters.set_confirmed(6);
+        counters.set_term(2);
+        assert_eq!(counters.confirmed_us(), Some(6));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 mod counters;
 mod faults;
 mod full_disk;
+mod lease_entries;
 mod stop;
 mod writing;
 

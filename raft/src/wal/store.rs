@@ -144,8 +144,8 @@ impl LogStore {
         (log, recovered)
     }
 
-    /// Makes the log report the committed index to `counters`. openraft saves that index in the log
-    /// before it reports the index anywhere else.
+    /// Makes the log report the committed index and the entries of leases to `counters`. openraft
+    /// saves that index in the log before it reports the index anywhere else.
     pub(crate) fn with_counters(mut self, counters: Arc<NodeCounters>) -> Self {
         self.counters = Some(counters);
         self
@@ -445,10 +445,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let entries = entries.into_iter().inspect(|entry| {
+            if let Some(counters) = &self.counters {
+                counters.lease_entries().record(entry);
+            }
+        });
         let Some(guard) = self.guard.as_ref().filter(|guard| guard.is_armed()) else {
-            return self.wal.append(entries.into_iter(), callback);
+            return self.wal.append(entries, callback);
         };
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let entries: Vec<Entry> = entries.collect();
         for entry in &entries {
             guard.before_append(&codec::entry_to_message(entry))?;
         }

@@ -191,6 +191,13 @@ impl Countdown {
         shard.drop_stale();
     }
 
+    /// Whether the countdown has this lease, and not just an earlier one with its ID.
+    pub fn contains(&self, lease: &LeaseInfo) -> bool {
+        let shard = self.shard(lease.id.0).lock();
+        let known = shard.leases.get(&lease.id.0);
+        known.is_some_and(|known| known.granted_index == lease.granted_index)
+    }
+
     /// Renews a lease, or reports why it can't be renewed now.
     pub fn renew(&self, id: i64, now_us: u64) -> Renewal {
         let mut shard = self.shard(id).lock();

@@ -6,9 +6,10 @@
 //! If 60 seconds pass without a keep-alive, the leader proposes to revoke the lease. Once that
 //! entry is applied, the lease and its keys are gone on all members.
 //!
-//! `renew` handles keep-alives and time-to-live queries, on any member.
+//! `renew` handles keep-alives and time-to-live queries on any member, and `leader` answers them.
 
 mod clock;
+mod leader;
 mod renew;
 #[cfg(test)]
 mod tests;
@@ -106,6 +107,10 @@ impl Leases {
         }
     }
 
+    fn has_followed(&self, index: u64) -> bool {
+        *self.followed.borrow() >= index
+    }
+
     fn follow_to(&self, index: u64) {
         self.followed.send_modify(|at| *at = index.max(*at));
     }
@@ -114,12 +119,13 @@ impl Leases {
         self.followed.send_modify(|_| ());
     }
 
-    fn load(&self, leases: &[LeaseInfo], term: u64) {
+    /// Starts the countdown of `term` with the leases that exist at the raft index `index`.
+    fn load(&self, leases: &[LeaseInfo], index: u64, term: u64) {
         self.countdown.clear();
         self.countdown
             .reconcile(leases, self.extend_us, self.now_us());
         self.term.store(term, SeqCst);
-        self.wake_waiters();
+        self.follow_to(index);
     }
 
     fn unload(&self) {
@@ -192,7 +198,10 @@ impl CountdownTask {
                     Some(ChangeItem::Lagged) => self.catch_up().await,
                     None => return,
                 },
-                _ = ticks.tick(), if self.term.is_some() => self.tick(),
+                _ = ticks.tick(), if self.term.is_some() => match self.leases.term.load(SeqCst) {
+                    0 => self.load().await,
+                    _ => self.tick(),
+                },
                 Some(done) = self.in_flight.next() => {
                     if matches!(done, Done::Revoke) {
                         self.revokes -= 1;
@@ -212,12 +221,17 @@ impl CountdownTask {
         self.term = term;
         self.expired.clear();
         self.leases.unload();
-        let Some(term) = term else { return };
-        // If the read fails, the error has already been logged, and the leases stay unloaded. In
-        // that state no lease expires, and renewals time out instead of failing with "lease not
-        // found".
-        let Some(leases) = read_leases(&self.leases, self.leases.member.node.reads().view()).await
-        else {
+        self.load().await;
+    }
+
+    /// Loads all leases, if this member leads.
+    async fn load(&mut self) {
+        let Some(term) = self.term else { return };
+        let view = self.leases.member.node.reads().view();
+        let index = applied_index(&view);
+        // If the read fails, the error has already been logged, and the next tick tries again. Until
+        // then no lease expires, and renewals wait instead of failing with "lease not found".
+        let Some(leases) = read_leases(&self.leases, view).await else {
             return;
         };
         tracing::info!(
@@ -225,27 +239,33 @@ impl CountdownTask {
             leases = leases.len(),
             "became leader; started tracking lease TTLs"
         );
-        self.leases.load(&leases, term);
+        self.leases.load(&leases, index, term);
     }
 
     fn follow(&mut self, chunk: &Changes) {
         let metrics = &self.leases.member.metrics.lease;
         let leases = &self.leases;
+        // The leases may have been read from a later state, which an old change must not undo.
+        let is_new = self.term.is_some() && !leases.has_followed(chunk.index);
         for change in &chunk.changes {
             match change {
                 StateChange::LeaseGranted(lease) => {
                     metrics.granted.inc();
                     metrics.ttl.observe(lease.ttl_secs as f64);
-                    if self.term.is_some() {
+                    if is_new {
                         leases.countdown.granted(lease, leases.now_us());
                     }
                 }
                 StateChange::LeaseRevoked(id) => {
                     metrics.revoked.inc();
-                    leases.countdown.revoked(id.0);
+                    if is_new {
+                        leases.countdown.revoked(id.0);
+                    }
                 }
                 StateChange::LeaseCheckpointed(lease) => {
-                    leases.countdown.checkpointed(lease, leases.now_us())
+                    if is_new {
+                        leases.countdown.checkpointed(lease, leases.now_us());
+                    }
                 }
                 StateChange::Compacted(_)
                 | StateChange::Members

@@ -4,7 +4,7 @@
 //! forward these requests to it. The member that receives a request checks the client's
 //! permissions. The leader doesn't repeat the check for forwarded requests.
 
-use super::{Leases, clock::Renewal};
+use super::Leases;
 use crate::{
     actor::{Actor, Principal},
     cluster::CurrentLeader,
@@ -12,17 +12,9 @@ use crate::{
     read::ReadClass,
 };
 use bytes::Bytes;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
-use sternpost_proto::internal::{LeaseCheckpoints, LeaseRemaining, command::Verb};
+use std::{collections::BTreeSet, sync::Arc};
 use sternpost_storage::{LeaseId, ReadBudget, ReadError, ReadView, Rights};
-use tokio::time::{Instant, timeout_at};
-
-/// How long the leader waits until committed entries are applied, as in etcd.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+use tokio::time::Instant;
 
 /// Limits how much an RPC thread may read while it checks the permissions on a lease's keys. Larger
 /// checks run on the read pool.
@@ -84,38 +76,6 @@ impl Leases {
         self.reader.pool.run(ReadClass::Short, check).await?
     }
 
-    fn try_renew(&self, id: i64) -> Option<i64> {
-        let term = self.loaded_term()?;
-        if !self.is_renewal_safe() {
-            return None;
-        }
-        match self.countdown.renew(id, self.now_us()) {
-            Renewal::Renewed(ttl_secs) => {
-                self.member.metrics.lease.renewed.inc();
-                Some(ttl_secs)
-            }
-            // In a single-member cluster, a lease that is missing from the countdown doesn't exist,
-            // unless the term has ended meanwhile. In a larger cluster, the lease may have been
-            // granted through another member, and this member may not have applied the grant yet.
-            Renewal::Unknown if self.member.node.is_alone() && self.loaded_term() == Some(term) => {
-                Some(0)
-            }
-            Renewal::Unknown
-            | Renewal::Expired
-            | Renewal::Checkpointing
-            | Renewal::Checkpointed => None,
-        }
-    }
-
-    /// Whether the next leader will honor a renewal that succeeds now. A new leader extends all
-    /// leases by one election timeout, counted from its election. So a renewal is safe if a quorum
-    /// has confirmed the current leader within the last election timeout.
-    fn is_renewal_safe(&self) -> bool {
-        self.member
-            .node
-            .is_confirmed_within(self.member.config.election_timeout)
-    }
-
     /// Returns the remaining microseconds and the granted TTL in seconds, or `None` if the lease
     /// doesn't exist. If the result is `Some`, this member has applied the lease's grant, so the
     /// caller can read the lease's keys locally.
@@ -144,31 +104,6 @@ impl Leases {
                 }
             }
             self.leader_link.pause_before_retry(deadline).await?;
-        }
-    }
-
-    /// The remaining time of a lease, if this member leads.
-    pub async fn remaining_here(
-        &self,
-        id: i64,
-        deadline: Instant,
-    ) -> Result<Option<(i64, i64)>, ApiError> {
-        loop {
-            let term = self.wait_loaded(deadline).await?;
-            let remaining = self.countdown.remaining(id, self.now_us());
-            // If the term has ended in the meantime, `remaining` may be wrong.
-            if self.loaded_term() != Some(term) {
-                return Err(ApiError::LeaderChanged);
-            }
-            if remaining.is_some() {
-                // A revocation is visible in the store, and to watchers, a moment before the
-                // countdown removes the lease.
-                let known = self.member.node.reads().view().lease(LeaseId(id))?;
-                return Ok(known.and(remaining));
-            }
-            if !self.may_be_granted(id, deadline).await? {
-                return Ok(None);
-            }
         }
     }
 
@@ -208,60 +143,6 @@ impl Leases {
         self.reader.pool.run(ReadClass::Short, read).await?
     }
 
-    /// The term in which this member leads, if all leases are loaded for that term.
-    fn loaded_term(&self) -> Option<u64> {
-        self.member
-            .leadership
-            .leading_term()
-            .filter(|term| *term == self.term.load(SeqCst))
-    }
-
-    async fn wait_loaded(&self, deadline: Instant) -> Result<u64, ApiError> {
-        let mut followed = self.followed.subscribe();
-        loop {
-            followed.borrow_and_update();
-            if let Some(term) = self.loaded_term() {
-                return Ok(term);
-            }
-            if self.member.leadership.leading_term().is_none() {
-                return Err(ApiError::NotLeader);
-            }
-            // This channel is notified when the leases are loaded, and when the term ends.
-            let changed = timeout_at(deadline, followed.changed()).await;
-            changed
-                .map_err(|_| ApiError::Timeout)?
-                .map_err(|_| ApiError::Stopped)?;
-        }
-    }
-
-    /// Whether a lease exists even though it is missing from the countdown. That can happen if its
-    /// grant is committed but not yet applied.
-    async fn may_be_granted(&self, id: i64, deadline: Instant) -> Result<bool, ApiError> {
-        if self.member.node.is_alone() {
-            return Ok(false);
-        }
-        let committed = self.member.node.status().committed_index;
-        let limit = (Instant::now() + APPLY_TIMEOUT).min(deadline);
-        if let Some(last) = committed.checked_sub(1) {
-            let applied = self.member.wait_applied(last, limit).await;
-            applied.map_err(|_| ApiError::TimeoutWaitAppliedIndex)?;
-        }
-        let mut followed = self.followed.subscribe();
-        followed.borrow_and_update();
-        let granted = self
-            .member
-            .node
-            .reads()
-            .view()
-            .lease(LeaseId(id))?
-            .is_some();
-        if granted && self.countdown.remaining(id, 0).is_none() {
-            // Wait for the countdown to pick up the grant.
-            let _ = timeout_at(limit, followed.changed()).await;
-        }
-        Ok(granted)
-    }
-
     async fn renew_with_retries(&self, id: i64) -> Result<i64, ApiError> {
         let deadline = Instant::now() + self.member.config.request_timeout();
         loop {
@@ -281,65 +162,5 @@ impl Leases {
             }
             self.leader_link.pause_before_retry(deadline).await?;
         }
-    }
-
-    /// Renews a lease locally, provided that a quorum confirms this member's leadership.
-    pub async fn renew_here(&self, id: i64, deadline: Instant) -> Result<i64, ApiError> {
-        let mut followed = self.followed.subscribe();
-        loop {
-            let term = self.wait_loaded(deadline).await?;
-            if !self.is_renewal_safe() && !self.is_confirmed(term, deadline).await {
-                // The caller has to ask the new leader.
-                return Err(ApiError::NotLeader);
-            }
-            followed.borrow_and_update();
-            match self.countdown.renew(id, self.now_us()) {
-                Renewal::Renewed(ttl_secs) => {
-                    self.member.metrics.lease.renewed.inc();
-                    return Ok(ttl_secs);
-                }
-                Renewal::Unknown if self.loaded_term() == Some(term) => {
-                    if !self.may_be_granted(id, deadline).await? {
-                        return Ok(0);
-                    }
-                }
-                Renewal::Unknown => {}
-                Renewal::Expired | Renewal::Checkpointing => {
-                    let changed = timeout_at(deadline, followed.changed()).await;
-                    changed
-                        .map_err(|_| ApiError::Timeout)?
-                        .map_err(|_| ApiError::Stopped)?;
-                }
-                Renewal::Checkpointed => self.clear_checkpoint(id, term).await?,
-            }
-        }
-    }
-
-    /// Whether a quorum confirms that this member still leads in `term`.
-    async fn is_confirmed(&self, term: u64, deadline: Instant) -> bool {
-        tokio::select! {
-            biased;
-            confirmed = timeout_at(deadline, self.member.node.confirm_leadership()) => {
-                matches!(confirmed, Ok(Ok(confirmed)) if confirmed == term)
-            }
-            () = self.member.leadership.lost(self.member.identity.member_id) => false,
-        }
-    }
-
-    async fn clear_checkpoint(&self, id: i64, term: u64) -> Result<(), ApiError> {
-        let cleared = LeaseCheckpoints {
-            leases: vec![LeaseRemaining {
-                id,
-                remaining_secs: 0,
-            }],
-        };
-        let cleared = Verb::LeaseCheckpoints(cleared);
-        match self.proposer.propose_in_term(cleared, term).await {
-            Ok(outcome) => self.wait_followed(&outcome).await,
-            // The term ended before the proposal took effect.
-            Err(ApiError::TimeoutDueToLeaderFail) => return Err(ApiError::NotLeader),
-            Err(error) => return Err(error),
-        }
-        Ok(())
     }
 }

@@ -144,7 +144,25 @@ async fn revoked_lease_is_not_reported_while_the_countdown_lags() {
     // Simulate a countdown that has not processed the revocation yet.
     let lease = lease.unwrap().unwrap();
     leases.countdown.granted(&lease, leases.now_us());
+    leases.followed.send_replace(lease.granted_index);
+    assert_eq!(leases.renew(&Actor::System, ID).await, Ok(0));
     assert_eq!(leases.remaining(&Actor::System, ID).await, Ok(None));
     assert_eq!(leases.list(&Actor::System).await, Ok(Vec::new()));
+    server.stop().await;
+}
+
+/// A new leader reads the leases from the store while the feed may still hold earlier changes.
+#[tokio::test]
+async fn a_change_from_before_the_loaded_state_is_skipped() {
+    let (server, _) = server().await;
+    let leases = &server.services.leases;
+    let mut task = CountdownTask::new(leases.clone());
+    task.follow_leadership().await;
+    task.follow(&Changes {
+        index: 1,
+        changes: vec![StateChange::LeaseRevoked(LeaseId(ID))],
+    });
+    assert_eq!(leases.renew(&Actor::System, ID).await, Ok(TTL_SECS));
+    drop(task);
     server.stop().await;
 }
