@@ -27,10 +27,10 @@ type operation struct {
 	Told   answer `json:"told"`
 }
 
-// ask is a request: a read, a write or the revocation of a lease. A write applies its puts and
-// deletes if the guard matches; otherwise it reads the guard's key.
+// ask is a request: a read, a write or a call about a lease. A write applies its puts and deletes if
+// the guard matches; otherwise it reads the guard's key.
 type ask struct {
-	Kind    string   `json:"kind"` // read, write, revoke
+	Kind    string   `json:"kind"` // read, write, grant, revoke, renew, timetolive
 	Key     string   `json:"key"`  // of a read; with Prefix, all keys with this prefix
 	Prefix  bool     `json:"prefix"`
 	Guard   *guard   `json:"guard"`
@@ -53,7 +53,7 @@ type put struct {
 type answer struct {
 	Known     bool  `json:"known"` // false without a response: the request may have been applied or not
 	Revision  int64 `json:"revision"`
-	Succeeded bool  `json:"succeeded"`
+	Succeeded bool  `json:"succeeded"` // the guard matched, or the lease existed
 	Deleted   int64 `json:"deleted"`
 	Rows      []row `json:"rows"`
 }
@@ -74,6 +74,9 @@ func settled(recorded history) []porcupine.Operation {
 	made := makers(recorded)
 	var operations []porcupine.Operation
 	for number, one := range recorded.Operations {
+		if !one.Ask.concernsKeys() {
+			continue
+		}
 		if !one.Told.Known {
 			revision, happened := made[number]
 			if len(one.Ask.Puts) > 0 {
@@ -85,15 +88,13 @@ func settled(recorded history) []porcupine.Operation {
 			one.Told = answer{Known: true, Revision: revision, Succeeded: true, Deleted: unknown}
 			one.Return = firstSeen(recorded, revision, one.Call)
 		}
-		operations = append(operations, porcupine.Operation{
-			ClientId: one.Client,
-			Call:     one.Call,
-			Return:   one.Return,
-			Input:    one.Ask,
-			Output:   one.Told,
-		})
+		operations = append(operations, one.forPorcupine())
 	}
 	return operations
+}
+
+func (one operation) forPorcupine() porcupine.Operation {
+	return porcupine.Operation{ClientId: one.Client, Call: one.Call, Return: one.Return, Input: one.Ask, Output: one.Told}
 }
 
 // firstSeen returns the time of the first response with this revision or a later one. The revision

@@ -102,8 +102,13 @@ func stuck(info porcupine.LinearizationInfo, operations []porcupine.Operation) s
 	return text.String()
 }
 
-// check also returns the operations that Porcupine has checked.
+// check checks each lease, and then the keys. It also returns the operations that it has checked last.
 func check(recorded history) (porcupine.CheckResult, porcupine.LinearizationInfo, []porcupine.Operation) {
+	for _, operations := range leaseHistories(recorded) {
+		if result, info := porcupine.CheckOperationsVerbose(model(), operations, limit); result != porcupine.Ok {
+			return result, info, operations
+		}
+	}
 	operations := settled(recorded)
 	result, info := porcupine.CheckOperationsVerbose(model(), operations, limit)
 	return result, info, operations

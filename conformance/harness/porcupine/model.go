@@ -16,6 +16,7 @@ const unknown = -1
 type state struct {
 	revision int64
 	rows     map[string]held
+	granted  bool // in the history of a single lease: whether it exists
 }
 
 type held struct {
@@ -32,7 +33,7 @@ func model() porcupine.Model {
 		},
 		Equal: func(one, other any) bool {
 			left, right := one.(state), other.(state)
-			return left.revision == right.revision && maps.Equal(left.rows, right.rows)
+			return left.revision == right.revision && left.granted == right.granted && maps.Equal(left.rows, right.rows)
 		},
 		Hash: func(of any) uint64 { return uint64(of.(state).revision) },
 		DescribeOperation: func(input, output any) string {
@@ -45,6 +46,9 @@ func model() porcupine.Model {
 
 func describe(asked ask) string {
 	text := asked.Kind
+	if asked.Lease != 0 {
+		text += fmt.Sprintf(" lease %d", asked.Lease)
+	}
 	if asked.Guard != nil {
 		text += fmt.Sprintf(" if %s@%d", asked.Guard.Key, asked.Guard.Modified)
 	}
@@ -62,6 +66,14 @@ func step(from state, asked ask, told answer) []any {
 	switch asked.Kind {
 	case "read":
 		if told.Revision == from.revision && slices.Equal(told.Rows, from.read(asked.Key, asked.Prefix)) {
+			return []any{from}
+		}
+		return nil
+	case "grant":
+		from.granted = true
+		return []any{from}
+	case "renew", "timetolive":
+		if told.Succeeded == from.granted {
 			return []any{from}
 		}
 		return nil

@@ -51,8 +51,7 @@ pub fn check(
     dir: &Path,
 ) -> Result<String, String> {
     let checked = |one: &&Operation| {
-        let of_keys = !matches!(one.ask, OpRequest::Grant(_) | OpRequest::Past(_));
-        of_keys && !one.local && one.told.refusal.is_none()
+        !matches!(one.ask, OpRequest::Past(_)) && !one.local && one.told.refusal.is_none()
     };
     let end = change_log.traffic_end();
     let (mut persisted, mut deletions) = (change_log.values(), change_log.deletions());

@@ -82,9 +82,21 @@ pub enum OpRequest {
     Past(i64),
     /// Writes atomically.
     Write(Change),
-    /// Grants a lease with this ID. The linearizability checker ignores it.
-    #[serde(skip_serializing)]
-    Grant(i64),
+    /// Grants a lease.
+    Grant {
+        /// The ID of the lease.
+        lease: i64,
+    },
+    /// Renews a lease.
+    Renew {
+        /// The ID of the lease.
+        lease: i64,
+    },
+    /// Asks for the remaining time of a lease.
+    TimeToLive {
+        /// The ID of the lease.
+        lease: i64,
+    },
     /// Revokes a lease, which deletes its keys.
     Revoke {
         /// The ID of the lease.
@@ -111,7 +123,7 @@ pub struct OpResult {
     pub known: bool,
     /// The revision in the response header.
     pub revision: i64,
-    /// Whether the condition was true.
+    /// Whether the condition was true, or the lease existed.
     pub succeeded: bool,
     /// Number of deleted keys.
     pub deleted: i64,
@@ -177,8 +189,7 @@ impl Operation {
 /// The input of the linearizability checker, as JSON.
 #[derive(Serialize)]
 pub struct Recorded<'a> {
-    /// All operations except lease grants, serializable reads, reads of past revisions, and
-    /// rejected requests.
+    /// All operations except serializable reads, reads of past revisions, and rejected requests.
     pub operations: Vec<Operation>,
     /// Every value that was written, with its revision.
     pub persisted: BTreeMap<&'a str, i64>,

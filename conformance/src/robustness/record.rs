@@ -17,6 +17,8 @@ pub struct Record {
     begun: Instant,
     clients: AtomicU32,
     newest: AtomicI64,
+    /// The lease that a worker has last tried to grant or revoke.
+    pub changed_lease: AtomicI64,
     /// Generates the values that clients write.
     pub values: Values,
     /// All operations of the workers.
@@ -43,6 +45,7 @@ impl Default for Record {
             begun: Instant::now(),
             clients: AtomicU32::new(0),
             newest: AtomicI64::new(1),
+            changed_lease: AtomicI64::new(0),
             values: Values::default(),
             operations: Mutex::default(),
             watches: Mutex::default(),

@@ -120,7 +120,7 @@ impl Worker {
         self.drawn += 1;
         let nth = self.rng.random_range(0..KEYS);
         let key = name(nth);
-        match self.rng.random_range(0..111) {
+        match self.rng.random_range(0..123) {
             0..22 => (OpRequest::Read { key, prefix: false }, false),
             22..30 => (
                 OpRequest::Read {
@@ -156,13 +156,24 @@ impl Worker {
             }
             105..108 => {
                 self.leases += 1;
-                (OpRequest::Grant(self.leases), false)
+                (OpRequest::Grant { lease: self.leases }, false)
             }
-            _ if self.lease != 0 => {
+            108..111 if self.lease != 0 => {
                 let lease = std::mem::take(&mut self.lease);
                 (OpRequest::Revoke { lease }, false)
             }
+            // A deposed etcd leader answers these from its outdated state.
+            111.. if !self.record.has_etcd.load(Ordering::Relaxed) => (self.observe_lease(), false),
             _ => (OpRequest::Read { key, prefix: false }, false),
+        }
+    }
+
+    /// Draws a request for the lease about which a member is most likely to be wrong.
+    fn observe_lease(&mut self) -> OpRequest {
+        let lease = self.record.changed_lease.load(Ordering::Relaxed);
+        match self.rng.random_ratio(2, 3) {
+            true => OpRequest::Renew { lease },
+            false => OpRequest::TimeToLive { lease },
         }
     }
 
@@ -202,7 +213,10 @@ impl Worker {
 
     fn learn(&mut self, ask: &OpRequest, response: &OpResult) {
         self.record.observe_revision(response.revision);
-        if let (OpRequest::Grant(lease), true) = (ask, response.known) {
+        if let OpRequest::Grant { lease } | OpRequest::Revoke { lease } = ask {
+            self.record.changed_lease.store(*lease, Ordering::Relaxed);
+        }
+        if let (OpRequest::Grant { lease }, true) = (ask, response.known) {
             self.lease = *lease;
         }
         if ask.past().is_some() {
@@ -228,8 +242,11 @@ impl Worker {
                 let request = requests::read(PREFIX, true, *revision);
                 self.read(request, local).await
             }
-            OpRequest::Grant(id) => {
-                let request = pb::LeaseGrantRequest { ttl: TTL, id: *id };
+            OpRequest::Grant { lease } => {
+                let request = pb::LeaseGrantRequest {
+                    ttl: TTL,
+                    id: *lease,
+                };
                 let reply = self.client.lease.lease_grant(request).await?.into_inner();
                 Ok(requests::told(reply.header))
             }
@@ -238,8 +255,31 @@ impl Worker {
                 let reply = self.client.lease.lease_revoke(request).await?.into_inner();
                 Ok(requests::told(reply.header))
             }
+            OpRequest::Renew { lease } => self.renew(*lease).await,
+            OpRequest::TimeToLive { lease } => self.time_to_live(*lease).await,
             OpRequest::Write(change) => self.change(change).await,
         }
+    }
+
+    async fn renew(&mut self, id: i64) -> Result<OpResult, Status> {
+        let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
+        let replies = self.client.lease.lease_keep_alive(request).await?;
+        let reply = replies.into_inner().message().await?;
+        let reply = reply.ok_or_else(|| Status::unavailable("the stream has ended"))?;
+        Ok(OpResult {
+            succeeded: reply.ttl > 0,
+            ..requests::told(reply.header)
+        })
+    }
+
+    async fn time_to_live(&mut self, id: i64) -> Result<OpResult, Status> {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let reply = self.client.lease.lease_time_to_live(request).await?;
+        let reply = reply.into_inner();
+        Ok(OpResult {
+            succeeded: reply.ttl > 0,
+            ..requests::told(reply.header)
+        })
     }
 
     async fn read(&mut self, request: pb::RangeRequest, local: bool) -> Result<OpResult, Status> {

@@ -106,7 +106,11 @@ fn past(at: i64, local: bool, response: OpResult, compactions: &[Compaction]) ->
     let change_log = change_log();
     let mut read = operation(OpRequest::Past(at), response, local);
     (read.call, read.back) = (20, 30);
-    let mut before = operation(OpRequest::Grant(1), read_result(4, Vec::new()), false);
+    let mut before = operation(
+        OpRequest::Grant { lease: 1 },
+        read_result(4, Vec::new()),
+        false,
+    );
     (before.call, before.back) = (9, 10);
     let operations = [before, read];
     let acknowledged = Acknowledged::new(&operations, &[]);
