@@ -1,147 +1,25 @@
 //! Tests of members whose data is older than what they have acknowledged. Each cluster has two
 //! members: member 1 is real, and the test acts as member 2.
 
-use crate::nodes::{Faults, identity, leading, member, options, put};
-use futures_util::{StreamExt as _, stream::BoxStream};
-use parking_lot::Mutex;
+use crate::{
+    fake_peer::FakePeer,
+    nodes::{Faults, identity, leading, member, options, put},
+};
 use std::{
     path::Path,
     process::Command,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use sternpost_proto::internal::{self as pb, append_response::Outcome};
 use sternpost_raft::{
     Bootstrap, NodeOptions, RaftNode,
-    peer::{Call, Caller, Incoming, PeerChannel, PeerError, Route, Transport},
+    peer::{Caller, PeerError},
 };
 use tokio::time::{sleep, timeout};
 
 /// A timeout so long that it only expires if the machine stalls.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A fake member 2, which the test controls.
-#[derive(Clone, Default)]
-struct FakePeer(Arc<PeerState>);
-
-#[derive(Default)]
-struct PeerState {
-    /// Member 2 grants votes, so member 1 can lead.
-    grants_votes: AtomicBool,
-    /// Member 2 reports a conflict for every append, as if it had lost the entries that it
-    /// acknowledged.
-    has_lost_log: AtomicBool,
-    /// The number of times that entries were sent to member 2.
-    appends: AtomicUsize,
-    /// The last acknowledgement that member 2 has received from member 1. Member 2 reports it in
-    /// the `Members` RPC. If it is `None`, that RPC fails.
-    last_ack: Mutex<Option<pb::Acknowledged>>,
-    /// The vote that member 2 reports in the `Members` RPC.
-    vote: Mutex<Option<pb::Vote>>,
-}
-
-impl Transport for FakePeer {
-    fn channel(&self, _: Route) -> Arc<dyn PeerChannel> {
-        Arc::new(self.clone())
-    }
-}
-
-fn ready<T: Send + 'static>(answer: Result<T, PeerError>) -> Call<'static, T> {
-    Box::pin(std::future::ready(answer))
-}
-
-fn unreachable<T: Send + 'static>() -> Call<'static, T> {
-    ready(Err(PeerError::Unreachable(
-        "no process is listening".into(),
-    )))
-}
-
-impl PeerState {
-    fn answer(&self, request: &pb::AppendRequest) -> pb::AppendResponse {
-        let last = request.entries.last().and_then(|entry| entry.log_id);
-        let outcome = match request.previous {
-            Some(previous) if self.has_lost_log.load(Ordering::Relaxed) => {
-                Outcome::Conflict(previous)
-            }
-            previous => Outcome::Matched(pb::Matched {
-                log_id: last.or(previous),
-            }),
-        };
-        pb::AppendResponse {
-            outcome: Some(outcome),
-            ..pb::AppendResponse::default()
-        }
-    }
-}
-
-impl PeerChannel for FakePeer {
-    fn append(
-        &self,
-        requests: BoxStream<'static, pb::AppendRequest>,
-    ) -> Call<'_, Incoming<'static, pb::AppendResponse>> {
-        let parts = self.0.clone();
-        let answers = requests.map(move |request| {
-            parts.appends.fetch_add(1, Ordering::Relaxed);
-            Ok(parts.answer(&request))
-        });
-        ready(Ok(answers.boxed()))
-    }
-
-    fn append_one(&self, request: pb::AppendRequest) -> Call<'_, pb::AppendResponse> {
-        ready(Ok(self.0.answer(&request)))
-    }
-
-    fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse> {
-        if !self.0.grants_votes.load(Ordering::Relaxed) {
-            return unreachable();
-        }
-        ready(Ok(pb::VoteResponse {
-            vote: request.vote,
-            granted: true,
-            ..Default::default()
-        }))
-    }
-
-    fn transfer_leader(
-        &self,
-        _: pb::TransferLeaderRequest,
-    ) -> Call<'_, pb::TransferLeaderResponse> {
-        unreachable()
-    }
-
-    fn snapshot(
-        &self,
-        _: BoxStream<'static, pb::SnapshotUpload>,
-    ) -> Call<'_, Incoming<'static, pb::SnapshotProgress>> {
-        unreachable()
-    }
-
-    fn propose(
-        &self,
-        _: BoxStream<'static, pb::ForwardedProposals>,
-    ) -> Call<'_, Incoming<'static, pb::ForwardedRefusals>> {
-        unreachable()
-    }
-
-    fn read_index(&self, _: pb::ReadIndexRequest) -> Call<'_, pb::ReadIndexResponse> {
-        unreachable()
-    }
-
-    fn members(&self, _: pb::MembersRequest) -> Call<'_, pb::MembersResponse> {
-        let Some(acknowledged) = *self.0.last_ack.lock() else {
-            return unreachable();
-        };
-        ready(Ok(pb::MembersResponse {
-            cluster_id: identity().cluster_id,
-            caller_acknowledged: Some(acknowledged),
-            vote: *self.0.vote.lock(),
-            ..Default::default()
-        }))
-    }
-}
 
 fn two(dir: &Path, other: &FakePeer, faults: &Arc<Faults>) -> NodeOptions {
     NodeOptions {

@@ -4,6 +4,8 @@
 mod acknowledged;
 mod cluster;
 mod etcd_terms;
+mod fake_peer;
+mod follower_reads;
 mod harness;
 mod leaders;
 mod membership;
