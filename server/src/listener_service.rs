@@ -92,7 +92,8 @@ impl ListenerService {
                 };
             }
             if let Some(peers) = self.0.peers.clone() {
-                return Box::pin(async move { peers.answer(request).await });
+                let source = connection.remote;
+                return Box::pin(async move { peers.answer(request, source).await });
             }
         }
         let (handlers, connection) = (self.0.clone(), connection.clone());

@@ -256,9 +256,9 @@ flags! {
     socket_reuse_address: bool as Bool = "false" => Supported at "socket-options.reuse-address";
     /// Serve the JSON gRPC gateway under /v3/.
     enable_grpc_gateway: bool as Bool = "true" => Supported;
-    /// Peer read timeout. No effect: a silent connection is closed after --election-timeout.
+    /// Peer read timeout. No effect: a silent connection is opened again after 5 seconds.
     raft_read_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
-    /// Peer write timeout. No effect: a silent connection is closed after --election-timeout.
+    /// Peer write timeout. No effect: a silent connection is opened again after 5 seconds.
     raft_write_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
 
     Clustering:

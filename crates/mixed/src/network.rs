@@ -8,13 +8,14 @@ use crate::{
     },
     outbound::EtcdChannel,
 };
-use futures_util::stream::BoxStream;
+use futures_util::{future::BoxFuture, stream::BoxStream};
 use std::sync::Arc;
 use sternpost_config::{Config, join_urls};
 use sternpost_datadir::takeover::{ModeFile, StoredMode};
 use sternpost_proto::internal as pb;
 use sternpost_raft::peer::{
-    Call, Dial, GrpcTransport, Incoming, NoTransport, PeerChannel, PeerError, Route, Transport,
+    Call, Caller, Dial, GrpcTransport, Incoming, NoTransport, PeerChannel, PeerError, Route,
+    Transport,
 };
 use sternpost_storage::ReadHandle;
 use tokio::sync::{Notify, watch};
@@ -78,6 +79,24 @@ impl Transport for Network {
             stage: self.stage.subscribe(),
             etcd: EtcdChannel(link),
             grpc: self.grpc.channel(route),
+        })
+    }
+
+    /// etcd members keep their own streams, and would log each gRPC connection as an error.
+    fn keep(&self, caller: Caller, urls: &[String]) -> BoxFuture<'static, ()> {
+        let (keeping, mut stage) = (self.grpc.keep(caller, urls), self.stage.subscribe());
+        let link = self.is_mixed().then(|| self.links.ensure(caller, urls));
+        Box::pin(async move {
+            if let Some(link) = link.flatten() {
+                let mut status = link.status.subscribe();
+                let has_switched =
+                    |kind: &Kind| matches!(kind, Kind::Sternpost(it) if *it != Stage::Undecided);
+                tokio::select! {
+                    _ = status.wait_for(|it| has_switched(&it.kind)) => {}
+                    _ = stage.wait_for(|it| *it == Stage::Native) => {}
+                }
+            }
+            keeping.await;
         })
     }
 

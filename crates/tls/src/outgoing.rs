@@ -11,7 +11,13 @@ use super::{
     x509::Certificate,
 };
 use rustls::pki_types::ServerName;
-use std::{future::Future, io, net::IpAddr, path::PathBuf, sync::Arc};
+use std::{
+    future::Future,
+    io,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
 use sternpost_config::Config;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -134,6 +140,11 @@ impl TlsDialer {
         let (called, from) = (authority.to_owned(), self.from);
         let connecting = async move { connect_tcp(&called, from).await };
         self.secure(connecting, authority).await
+    }
+
+    /// Opens a TCP connection from this dialer's local address.
+    pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        connect_tcp(&address.to_string(), self.from).await
     }
 
     /// When the certificate of the server at `host:port` expires, in seconds since 1970.

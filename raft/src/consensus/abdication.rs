@@ -1,5 +1,4 @@
-//! Decides when a leader gives up its leadership, and whether this member may campaign. `handover`
-//! chooses the successor.
+//! Decides when a leader gives up its leadership. `handover` chooses the successor.
 //!
 //! **Lost quorum.** openraft's leader stays the leader of its term without a quorum. Here it steps
 //! down, as in etcd, so that the followers that it still reaches report that there is no leader.
@@ -22,21 +21,12 @@ use super::{
 use crate::{
     housekeeping::StalledData,
     status::{now_us, stopped},
-    types::{Observer as _, TransferError, membership::is_sole_voter},
+    types::{Observer as _, Timing, TransferError, TypeConfig, membership::is_sole_voter},
 };
-use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{async_runtime::watch::WatchReceiver as _, type_config::alias::InstantOf};
 use std::time::Duration;
 use sternpost_proto::internal::FollowerStatus;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
-
-/// The number of checks per election timeout.
-const CHECKS_PER_ELECTION: u32 = 8;
-
-/// After this many election timeouts without a leader, a member campaigns even if its store is
-/// stalled, provided that its log is not. The reason is that it may be the only member that has all
-/// committed entries, and so the only one that can win. It transfers leadership once another member
-/// has those entries.
-const LEADERLESS_ELECTIONS: u32 = 5;
 
 /// The task that ends this member's leadership.
 pub(crate) struct Abdication {
@@ -46,11 +36,10 @@ pub(crate) struct Abdication {
 
 /// The state that the task keeps between two checks.
 struct AbdicationState {
-    leaderless_since: Option<Instant>,
-    /// The term that this member leads without a quorum, and since when.
-    unconfirmed: Option<(u64, Instant)>,
-    /// The last term in which this member has stepped down.
-    resigned_term: u64,
+    /// The term that this member leads, and the time of the last request that a quorum answered.
+    confirmed: Option<(u64, Option<InstantOf<TypeConfig>>)>,
+    /// The number of checks since that has changed.
+    silent_ticks: u32,
     preference: Preference,
     /// At most one transfer. Its result is the preferred member that failed to take over, if any.
     transfer: JoinSet<Option<u64>>,
@@ -61,13 +50,12 @@ impl Abdication {
     pub(crate) async fn run(mut self) {
         let election_timeout = self.lead.context.election_timeout;
         let mut state = AbdicationState {
-            leaderless_since: None,
-            unconfirmed: None,
-            resigned_term: 0,
+            confirmed: None,
+            silent_ticks: 0,
             preference: Preference::new(election_timeout),
             transfer: JoinSet::new(),
         };
-        let mut checks = tokio::time::interval(election_timeout / CHECKS_PER_ELECTION);
+        let mut checks = tokio::time::interval(self.lead.context.timing().tick());
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let due = tokio::select! {
@@ -77,7 +65,7 @@ impl Abdication {
             };
             self.compare_heartbeats(due.elapsed());
             let stuck = self.lead.context.disks.stuck().map(|stuck| stuck.part);
-            self.allow_campaigns(&mut state, stuck);
+            self.note_tick();
             self.check_quorum(&mut state).await;
             self.check_priorities(&mut state);
             self.check_disks(&mut state, stuck);
@@ -94,43 +82,41 @@ impl Abdication {
         }
     }
 
-    fn allow_campaigns(&self, state: &mut AbdicationState, stuck: Option<StalledData>) {
-        let LeaderOps { context, raft, .. } = &self.lead;
-        let is_sole = {
-            let metrics = raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            is_sole_voter(&metrics.membership_config, self.lead.member())
-        };
-        context
-            .counters
-            .set_last_tick(if is_sole { 0 } else { now_us() });
-        let now = Instant::now();
-        let is_leaderless = self.lead.leadership.borrow().leader.is_none();
-        let since = state.leaderless_since.unwrap_or(now);
-        state.leaderless_since = is_leaderless.then_some(since);
-        let campaigns = is_sole || may_campaign(stuck, now - since, context.election_timeout);
-        // The startup check for stale data (`startup_check`) also disables elections through this
-        // setting. So enable them only if both the disk's state and that check allow it.
-        let campaigns = campaigns && context.permit.may_campaign();
-        if raft.runtime_config().is_elect_enabled() != campaigns {
-            raft.runtime_config().elect(campaigns);
-        }
+    /// Tells the watchdog that the raft thread runs.
+    fn note_tick(&self) {
+        let at = if self.is_sole_voter() { 0 } else { now_us() };
+        self.lead.context.counters.set_last_tick(at);
     }
 
-    /// Steps down an election timeout after the quorum was reported as lost. A new leader has that
-    /// long to get its first responses.
+    fn is_sole_voter(&self) -> bool {
+        let metrics = self.lead.raft.server_metrics();
+        is_sole_voter(
+            &metrics.borrow_watched().membership_config,
+            self.lead.member(),
+        )
+    }
+
+    /// Steps down if no quorum responds. A response counts when it arrives, however late.
     async fn check_quorum(&self, state: &mut AbdicationState) {
-        let is_unconfirmed = state.leaderless_since.is_some();
-        let Some(term) = self.lead.elected_term().filter(|_| is_unconfirmed) else {
-            state.unconfirmed = None;
-            return;
+        let acked = self
+            .lead
+            .raft
+            .data_metrics()
+            .borrow_watched()
+            .last_quorum_acked;
+        let acked = acked.map(|at| at.into_inner());
+        let term = self.lead.elected_term().filter(|_| !self.is_sole_voter());
+        let confirmed = term.map(|term| (term, acked));
+        state.silent_ticks = match std::mem::replace(&mut state.confirmed, confirmed) == confirmed {
+            true => state.silent_ticks.saturating_add(1),
+            false => 0,
         };
-        let known = state.unconfirmed.filter(|(known, _)| *known == term);
-        let (_, since) = *state
-            .unconfirmed
-            .insert(known.unwrap_or((term, Instant::now())));
-        if since.elapsed() >= self.lead.context.election_timeout && state.resigned_term < term {
-            state.resigned_term = term;
+        let candidacy = &self.lead.context.candidacy;
+        if let Some((term, _)) = confirmed
+            && state.silent_ticks >= Timing::QUORUM_TICKS
+            && !candidacy.has_stepped_down(term)
+        {
+            candidacy.step_down(term);
             tracing::warn!(term, "stepped down to follower since quorum is not active");
             self.lead.step_down().await;
         }
@@ -210,33 +196,5 @@ impl Abdication {
                 None
             });
         }
-    }
-}
-
-/// Whether this member may campaign.
-fn may_campaign(
-    stuck: Option<StalledData>,
-    leaderless: Duration,
-    election_timeout: Duration,
-) -> bool {
-    match stuck {
-        None => true,
-        Some(StalledData::Log) => false,
-        Some(StalledData::State) => leaderless >= LEADERLESS_ELECTIONS * election_timeout,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_that_can_not_write_does_not_campaign() {
-        let election = Duration::from_secs(1);
-        let may = |stuck, secs| may_campaign(stuck, Duration::from_secs(secs), election);
-        assert!(may(None, 0));
-        assert!(!may(Some(StalledData::Log), 600));
-        assert!(!may(Some(StalledData::State), 4));
-        assert!(may(Some(StalledData::State), 5), "a leader is needed");
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     proposals::{CompletionChannels, Forwarded},
     state::{Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
-    types::Identity,
+    types::{Identity, Timing},
     wal::{AppendWindow, LogStore},
 };
 use std::{sync::Arc, time::Duration};
@@ -45,9 +45,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// etcd's request timeout. It leaves time for a slow disk and for two elections.
-    pub(crate) fn request_timeout(&self) -> Duration {
-        Duration::from_secs(5) + 2 * self.election_timeout
+    pub(crate) fn timing(&self) -> Timing {
+        Timing::new(self.election_timeout)
     }
 
     pub(crate) fn takeover_check(&self) -> TakeoverCheck {

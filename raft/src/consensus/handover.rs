@@ -23,9 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often the target is asked again. It declines while it lacks the leader's last entry.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An automatic transfer is given up after this many election timeouts.
-const HANDOVER_ELECTIONS: u32 = 2;
-
 impl LeaderOps {
     /// Transfers leadership to `to` for a client. Gives up after the request timeout.
     pub(crate) async fn transfer(&self, to: u64) -> Result<(), TransferError> {
@@ -48,7 +45,7 @@ impl LeaderOps {
                 }
             }
         };
-        let result = timeout(self.context.request_timeout(), attempts).await;
+        let result = timeout(self.context.timing().request(), attempts).await;
         result.unwrap_or(Err(TransferError::TimedOut))
     }
 
@@ -58,7 +55,7 @@ impl LeaderOps {
         accepts: impl Fn(u64) -> bool,
     ) -> Result<(), TransferError> {
         let term = self.elected_term().ok_or(TransferError::NotLeader)?;
-        let limit = HANDOVER_ELECTIONS * self.context.election_timeout;
+        let limit = self.context.timing().round();
         let result = timeout(limit, self.attempt(term, accepts)).await;
         result.unwrap_or(Err(TransferError::TimedOut))
     }
@@ -192,7 +189,7 @@ impl LeaderOps {
         let call = channel.reach(pb::ReachRequest {
             members: members.clone(),
         });
-        let Ok(Ok(answer)) = timeout(election_timeout, call).await else {
+        let Ok(Ok(answer)) = timeout(context.timing().request(), call).await else {
             return false;
         };
         members.iter().all(|id| answer.reached.contains(id))

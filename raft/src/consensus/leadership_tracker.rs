@@ -3,10 +3,10 @@
 
 use crate::{
     apply::Raft,
-    peer::LeaderContact,
+    peer::{Candidacy, LeaderContact},
     status::{FaultReporter, NodeCounters, now_us, stopped},
     types::{
-        Leadership, RaftStatus, TypeConfig,
+        Leadership, RaftStatus, Timing, TypeConfig,
         membership::{is_learner, is_only_member, is_sole_voter},
     },
     wal::LogStore,
@@ -17,7 +17,7 @@ use openraft::{
     metrics::{RaftDataMetrics, RaftServerMetrics},
     type_config::alias::WatchReceiverOf,
 };
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 type DataMetrics = WatchReceiverOf<TypeConfig, RaftDataMetrics<TypeConfig>>;
@@ -34,9 +34,8 @@ pub(crate) struct LeadershipTracker {
     pub(crate) leadership: watch::Sender<Leadership>,
     /// When this follower last received a message from its leader.
     pub(crate) leader_contact: Arc<LeaderContact>,
-    /// If no quorum confirms this member's leadership for this long, the leader is reported as
-    /// lost.
-    pub(crate) lost_after: Duration,
+    pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) timing: Timing,
     pub(crate) stop: watch::Receiver<bool>,
 }
 
@@ -47,7 +46,7 @@ impl LeadershipTracker {
         let mut server = self.raft.server_metrics();
         let leader_contact = self.leader_contact.clone();
         // The metrics don't change when the quorum is lost, so check them on a timer as well.
-        let mut silence = tokio::time::interval(self.lost_after / 4);
+        let mut silence = tokio::time::interval(self.timing.tick());
         silence.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_settling = self.publish(&data, &server);
@@ -105,7 +104,8 @@ impl LeadershipTracker {
             let ago = u64::try_from(acked.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.counters.set_confirmed(now_us().saturating_sub(ago));
         }
-        let confirmed = sole || acked.is_some_and(|acked| acked.elapsed() < self.lost_after);
+        let is_acked = acked.is_some_and(|acked| acked.elapsed() < self.timing.confirmation_age());
+        let confirmed = sole || is_acked && !self.candidacy.has_stepped_down(term);
         let applied_own = data
             .last_applied
             .as_ref()

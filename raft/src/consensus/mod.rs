@@ -6,6 +6,7 @@
 //!   is another member.
 //! - `startup_check`: at startup, asks the other members whether this member's data is a stale
 //!   copy.
+//! - `election_timer`: starts elections. `standing`: keeps the connections to the other members.
 //! - `read_rounds`: read indexes for linearizable reads.
 //! - `changer`: membership changes. `joint`: ends joint configurations.
 //! - `leadership_tracker`: publishes the leadership from openraft's metrics. `leading`: the
@@ -18,6 +19,7 @@ mod batcher;
 mod changer;
 mod cluster_bootstrap;
 mod context;
+mod election_timer;
 mod forwarder;
 mod handover;
 mod joint;
@@ -27,6 +29,7 @@ mod preference;
 mod read_rounds;
 pub mod roster;
 mod session;
+mod standing;
 mod startup_check;
 mod tasks;
 mod thread;

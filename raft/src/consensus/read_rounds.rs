@@ -7,7 +7,10 @@
 
 use crate::{
     apply::Raft,
-    peer::{ConsensusPermit, PeerChannel, Peers, Purpose, current_vote, read_position},
+    peer::{
+        ConsensusPermit, PeerChannel, Peers, Purpose, ask_until_answered, current_vote,
+        read_position,
+    },
     proposals::{CompletionBatch, CompletionChannels, ReadGroup},
     status::stopped,
     types::{
@@ -38,13 +41,6 @@ const BATCHING_PAUSE: Duration = Duration::from_millis(1);
 /// The pause after a failed round.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the leader may take to answer before it is asked again.
-const ROUND_MAX: Duration = Duration::from_millis(500);
-
-/// How long openraft may take to check this member's own leadership. It needs less than an election
-/// timeout, unless a disk delays a vote.
-const OWN_ROUND_MAX: Duration = Duration::from_secs(5);
-
 /// The task that runs the read rounds.
 pub(crate) struct ReadRounds {
     pub(crate) member: u64,
@@ -62,7 +58,6 @@ pub(crate) struct ReadRounds {
 /// A connection to the leader.
 struct Link {
     leader: u64,
-    urls: Vec<String>,
     channel: Arc<dyn PeerChannel>,
 }
 
@@ -138,9 +133,14 @@ impl ReadRounds {
         let leader = self.leadership.borrow().leader;
         let read = match leader {
             Some(leader) if leader != self.member => {
-                let asking = self.ask(leader, link);
-                let asked = timeout(ROUND_MAX, asking).await;
-                asked.map_err(|_elapsed| ReadIndexError::TimedOut)??
+                let mut leadership = self.leadership.clone();
+                tokio::select! {
+                    biased;
+                    read = self.ask(leader, link) => read?,
+                    _ = leadership.wait_for(|now| now.leader != Some(leader)) => {
+                        return Err(ReadIndexError::LeaderChanged);
+                    }
+                }
             }
             Some(_) => self.own_position().await?,
             // No leader is known. This member may still be the leader, but without a recent
@@ -163,7 +163,7 @@ impl ReadRounds {
     /// Gets the read index from the local openraft instance, when this member is or recently was
     /// the leader.
     async fn own_position(&self) -> Result<Option<LogId>, ReadIndexError> {
-        let position = timeout(OWN_ROUND_MAX, read_position(&self.raft)).await;
+        let position = timeout(self.read_timeout, read_position(&self.raft)).await;
         position.unwrap_or(Err(ReadIndexError::TimedOut))
     }
 
@@ -173,21 +173,15 @@ impl ReadRounds {
         leader: u64,
         link: &mut Option<Link>,
     ) -> Result<Option<LogId>, ReadIndexError> {
-        let urls = {
+        if link.as_ref().is_none_or(|link| link.leader != leader) {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
             let node = metrics.membership_config.membership().get_node(&leader);
-            node.map(|node| node.peer_urls.clone())
-        };
-        let urls = urls.ok_or(ReadIndexError::LeaderChanged)?;
-        if link
-            .as_ref()
-            .is_none_or(|link| link.leader != leader || link.urls != urls)
-        {
-            *link = Some(Link {
+            *link = node.map(|node| Link {
                 leader,
-                channel: self.peers.channel(leader, &urls, Purpose::Control),
-                urls,
+                channel: self
+                    .peers
+                    .channel(leader, &node.peer_urls, Purpose::Control),
             });
         }
         let Some(Link { channel, .. }) = link else {
@@ -199,7 +193,8 @@ impl ReadRounds {
             false => None,
         };
         let vote = vote.as_ref().map(vote_to_message);
-        let answer = channel.read_index(ReadIndexRequest { vote }).await;
+        let call = || channel.read_index(ReadIndexRequest { vote });
+        let answer = ask_until_answered(self.peers.timing, call).await;
         let answer = answer.map_err(|_unreachable| ReadIndexError::LeaderChanged)?;
         match answer.refusal() {
             ReadIndexRefusal::None => Ok(answer.read.as_ref().map(log_id_from_message)),

@@ -10,7 +10,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _, metrics::RaftServerMetrics,
     type_config::alias::WatchReceiverOf,
 };
-use std::collections::VecDeque;
+use std::{collections::VecDeque, iter::from_fn};
 use sternpost_proto::internal::{ForwardedProposal, ForwardedProposals, ForwardedRefusals};
 use sternpost_storage::failpoint;
 use tokio::sync::mpsc::{self, OwnedPermit};
@@ -57,10 +57,13 @@ impl ForwardSession {
             node.peer_urls.clone()
         };
         let channel = peers.channel(leader, &urls, Purpose::Proposals);
-        let (outbox, outgoing) = mpsc::channel(OUTBOX_MAX);
-        let outgoing = stream::unfold(outgoing, |mut outgoing| async move {
-            let message = outgoing.recv().await?;
-            Some((message, outgoing))
+        let (outbox, mut queued) = mpsc::channel(OUTBOX_MAX);
+        // A command in the outbox counts as sent, and would be lost if no connection can be made. So
+        // the outbox is full until the transport asks for the first message.
+        let mut blocking: Vec<_> = from_fn(|| outbox.clone().try_reserve_owned().ok()).collect();
+        let outgoing = stream::poll_fn(move |context| {
+            blocking.clear();
+            queued.poll_recv(context)
         });
         let opening = async move { channel.propose(Box::pin(outgoing)).await };
         Some(Self {

@@ -19,6 +19,7 @@ use crate::{
     apply::Raft,
     peer::{
         ConsensusPermit, LeaderContact, PeerChannel, Peers, Purpose, TakeoverCheck, acknowledged,
+        ask_until_answered,
     },
     status::stopped,
     types::{Acknowledged, LogId, Node, Vote, codec::log_id_from_message},
@@ -32,18 +33,6 @@ use tokio::{
     sync::watch,
     time::{Instant, Sleep, sleep, timeout, timeout_at},
 };
-
-/// How long this member waits for the voters' first responses, as a fraction of the election
-/// timeout. After the leader is lost, the other members wait at least this long before they
-/// campaign.
-const WAIT_FRACTION: (u32, u32) = (2, 5);
-
-/// The timeout of one request is the election timeout divided by this number. That leaves time for
-/// several round trips.
-const ANSWERS_PER_ELECTION: u32 = 5;
-
-/// How many times a voter is asked per election timeout.
-const ROUNDS_PER_ELECTION: u32 = 10;
 
 /// For this many election timeouts after startup, a running voter with a longer log is preferred as
 /// the leader. If it has not been elected by then, it is assumed to be unelectable.
@@ -91,7 +80,7 @@ impl StartupCheck {
     async fn ask_all(&self) -> Option<()> {
         let mut voters = self.voters().await?;
         let begun = Instant::now();
-        let limit = begun + self.election_timeout * WAIT_FRACTION.0 / WAIT_FRACTION.1;
+        let limit = begun + self.peers.timing.startup_wait();
         let first = voters.iter_mut().map(|voter| self.until_answer(voter));
         if let Ok(answers) = timeout_at(limit, join_all(first)).await {
             answers.into_iter().collect::<Option<()>>()?;
@@ -100,8 +89,6 @@ impl StartupCheck {
         self.permit.grant();
         let preferred = begun + self.election_timeout * PREFERENCE_ELECTIONS;
         while self.is_pending(&voters) && Instant::now() < preferred {
-            let may_lead = self.permit.may_campaign();
-            self.raft.runtime_config().elect(may_lead);
             self.round_pause().await;
             let asked = join_all(voters.iter_mut().map(|voter| self.ask(voter))).await;
             asked.into_iter().collect::<Option<()>>()?;
@@ -118,12 +105,11 @@ impl StartupCheck {
             let members = silent.join(",");
             tracing::info!(members, "startup check: no response from some members");
         }
-        self.raft.runtime_config().elect(true);
         Some(())
     }
 
     fn round_pause(&self) -> Sleep {
-        sleep(self.election_timeout / ROUNDS_PER_ELECTION)
+        sleep(self.peers.timing.tick())
     }
 
     /// Whether answers are still missing, or a running voter has a longer log.
@@ -152,8 +138,6 @@ impl StartupCheck {
 
     async fn until_answer(&self, voter: &mut Voter) -> Option<()> {
         loop {
-            // Start the pause timer before the request, so that a lost request is retried within
-            // the time limit.
             let pause = self.round_pause();
             self.ask(voter).await?;
             if voter.first.is_some() {
@@ -165,8 +149,9 @@ impl StartupCheck {
 
     /// Asks one voter. Returns `None` if this member is stopping.
     async fn ask(&self, voter: &mut Voter) -> Option<()> {
-        let answer = voter.channel.members(pb::MembersRequest {});
-        let answer = timeout(self.election_timeout / ANSWERS_PER_ELECTION, answer).await;
+        let (timing, channel) = (self.peers.timing, &voter.channel);
+        let answer = ask_until_answered(timing, || channel.members(pb::MembersRequest {}));
+        let answer = timeout(timing.lease(), answer).await;
         let Ok(Ok(answer)) = answer else {
             // A voter that does not answer can't be elected either.
             self.permit.set_ahead(voter.id, None);

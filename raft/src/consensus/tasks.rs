@@ -5,11 +5,13 @@ use super::{
     batcher::Batcher,
     changer::{ChangeRequest, Changer},
     context::Context,
+    election_timer::ElectionTimer,
     forwarder::{self, Forwarder},
     joint::JointEnd,
     leadership_tracker::LeadershipTracker,
     leading::LeaderOps,
     read_rounds::ReadRounds,
+    standing::keep_connections,
     startup_check::StartupCheck,
 };
 use crate::{
@@ -59,6 +61,12 @@ impl Tasks {
     pub(super) fn start(self, inboxes: Inboxes) -> JoinSet<()> {
         let (forward, forwarding) = mpsc::channel(forwarder::BATCHES_MAX);
         let mut tasks = JoinSet::new();
+        tasks.spawn(keep_connections(
+            self.raft.clone(),
+            self.peers.clone(),
+            self.stop.clone(),
+        ));
+        tasks.spawn(self.election_timer().run(self.stop.clone()));
         tasks.spawn(self.abdication().run());
         tasks.spawn(write_inline(self.context.log.clone(), self.stop.clone()));
         tasks.spawn(self.changer(inboxes.changes).run());
@@ -73,6 +81,14 @@ impl Tasks {
         tasks.spawn(self.startup_check().run());
         tasks.spawn(purge(self.raft, inboxes.purges, self.stop));
         tasks
+    }
+
+    fn election_timer(&self) -> ElectionTimer {
+        ElectionTimer {
+            context: self.context.clone(),
+            raft: self.raft.clone(),
+            leadership: self.leadership.clone(),
+        }
     }
 
     fn abdication(&self) -> Abdication {
@@ -113,7 +129,8 @@ impl Tasks {
             raft_status,
             leadership,
             leader_contact: self.context.leader_contact.clone(),
-            lost_after: self.context.election_timeout,
+            candidacy: self.context.candidacy.clone(),
+            timing: self.context.timing(),
             stop: self.stop.clone(),
         }
     }
@@ -182,7 +199,7 @@ impl Tasks {
             peers: self.peers.clone(),
             leadership: self.leadership.clone(),
             permit: self.context.permit.clone(),
-            read_timeout: self.context.request_timeout(),
+            read_timeout: self.context.timing().request(),
             completions: self.context.completions.clone(),
             groups,
             stop: self.stop.clone(),

@@ -16,7 +16,7 @@ use crate::{
     proposals::{BATCHES_MAX, Forwarded, ProposalQueues},
     state::{DataLocation, Positions, Snapshots, Space},
     status::FaultReporter,
-    types::{Identity, Leadership, RaftStatus},
+    types::{Identity, Leadership, RaftStatus, Timing},
     wal::{AppendWindow, LogStore},
 };
 use std::sync::Arc;
@@ -156,7 +156,9 @@ fn context(
         reads,
         completions: Arc::default(),
         forwarded: Arc::new(Forwarded::new(identity.member_id)),
-        leader_contact: Arc::new(LeaderContact::new(options.election_timeout)),
+        leader_contact: Arc::new(LeaderContact::new(
+            Timing::new(options.election_timeout).leader_lost(),
+        )),
         reports: Arc::default(),
         candidacy: Arc::new(Candidacy::new(options.leader_preference)),
         acknowledged: Arc::default(),
@@ -239,7 +241,7 @@ fn setup(
             candidacy: context.candidacy.clone(),
             takeover: context.takeover_check(),
             lag,
-            vote_channels: Arc::default(),
+            timing: context.timing(),
         },
         inboxes,
         context: context.clone(),

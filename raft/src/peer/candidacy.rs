@@ -3,7 +3,7 @@
 
 use crate::types::LeaderPreference;
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use sternpost_proto::internal as pb;
 use tokio::time::Instant;
 
@@ -12,6 +12,8 @@ pub(crate) struct Candidacy {
     preference: LeaderPreference,
     started: Instant,
     is_stopping: AtomicBool,
+    /// The last term in which this member has stepped down.
+    stepped_down: AtomicU64,
     /// When a client last chose this member as the leader.
     chosen_at: Mutex<Option<Instant>>,
     /// The number of MoveLeader calls in progress on this member.
@@ -27,6 +29,7 @@ impl Candidacy {
             preference,
             started: Instant::now(),
             is_stopping: AtomicBool::new(false),
+            stepped_down: AtomicU64::new(0),
             chosen_at: Mutex::new(None),
             moves: AtomicUsize::new(0),
         }
@@ -51,6 +54,15 @@ impl Candidacy {
     /// From now on, the status asks the leader to choose another successor.
     pub(crate) fn withdraw(&self) {
         self.is_stopping.store(true, Relaxed);
+    }
+
+    /// Records that this member has given up `term`, which openraft still leads.
+    pub(crate) fn step_down(&self, term: u64) {
+        self.stepped_down.store(term, Relaxed);
+    }
+
+    pub(crate) fn has_stepped_down(&self, term: u64) -> bool {
+        self.stepped_down.load(Relaxed) == term
     }
 
     /// Records that a client has chosen this member as the leader.

@@ -2,16 +2,21 @@
 //! purpose.
 
 use super::{
-    dial::{Dial, PlainTcp, UrlChoice, WorkingUrls},
+    caller::Caller,
+    dial::{Dial, PlainTcp, UrlChoice},
     errors::incoming,
-    redial::MemberConnection,
+    link::{CONNECTION_WINDOW, Links, MemberConnection, STREAM_WINDOW},
     repeated::{Repeated, repeats},
-    transport::{Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Route, Transport},
+    transport::{
+        Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Purpose, Route, Transport,
+    },
 };
-use futures_util::{Stream, stream::BoxStream};
+use crate::types::Timing;
+use futures_util::{Stream, future::BoxFuture, stream::BoxStream};
 use hyper_util::rt::TokioIo;
 use std::{
     future::Future,
+    net::SocketAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -24,12 +29,6 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// The flow control window of a stream, in bytes.
-const STREAM_WINDOW: u32 = 4 << 20;
-/// The flow control window of a connection, in bytes. The streams' windows limit the memory. This one
-/// is large because h2 derives its budget for small frames from it.
-const CONNECTION_WINDOW: u32 = 1 << 30;
-
 /// The first bytes that an HTTP/2 client sends.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -37,48 +36,40 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 #[derive(Clone)]
 pub struct GrpcTransport {
     dial: Arc<dyn Dial>,
-    silence_max: Duration,
-    working_urls: WorkingUrls,
+    timeout: Duration,
+    links: Links,
 }
 
 impl GrpcTransport {
-    /// Uses plain TCP. A connection that receives nothing for about an election timeout is closed,
-    /// and opened again when it is needed.
+    /// Uses plain TCP.
     pub fn plain(election_timeout: Duration) -> Self {
         Self::new(Arc::new(PlainTcp), election_timeout)
     }
 
-    /// Uses the connections that `dial` makes.
-    pub fn new(dial: Arc<dyn Dial>, election_timeout: Duration) -> Self {
+    /// Uses the connections that `dial` makes. A member passes its election timeout.
+    pub fn new(dial: Arc<dyn Dial>, timeout: Duration) -> Self {
+        let links = Links::default();
         Self {
             dial,
-            silence_max: election_timeout,
-            working_urls: WorkingUrls::default(),
+            timeout,
+            links,
         }
     }
 
-    /// Returns a copy of this transport that closes a connection after `silence_max` without
-    /// incoming data.
-    pub fn with_idle_timeout(&self, silence_max: Duration) -> Self {
-        Self {
-            silence_max,
-            ..self.clone()
-        }
-    }
-}
-
-impl GrpcTransport {
-    /// A connection to the server that listens at `urls`, for any gRPC service. It runs on the
-    /// runtime of the caller.
-    pub fn connection(&self, urls: &[String]) -> Channel {
-        self.connect(self.working_urls.choice(urls))
+    /// Returns a transport that makes its connections in the same way, but has another timeout.
+    pub fn with_idle_timeout(&self, timeout: Duration) -> Self {
+        Self::new(self.dial.clone(), timeout)
     }
 
-    /// Like [`Self::connection`], for one particular member: the connection is replaced if the
-    /// server at its end refuses a call.
-    pub fn member_connection(&self, urls: &[String]) -> MemberConnection {
-        let (transport, choice) = (self.clone(), self.working_urls.choice(urls));
-        MemberConnection::new(move || transport.connect(choice.clone()))
+    /// The connection to a member that all calls with the route's purpose share. A new one runs on
+    /// the runtime of the caller.
+    pub fn member_connection(&self, route: Route) -> MemberConnection {
+        self.links.get(route, &self.dial, Timing::new(self.timeout))
+    }
+
+    /// Records further addresses of the member `caller.to`, for the case that its URLs don't answer.
+    pub fn note_addresses(&self, caller: Caller, addresses: Vec<SocketAddr>) {
+        self.links.note_addresses(caller, addresses);
     }
 
     /// Replaces the error of a call to `url` if the server there responds in HTTP/1, as etcd does.
@@ -97,15 +88,17 @@ impl GrpcTransport {
         }
     }
 
-    fn connect(&self, choice: Arc<UrlChoice>) -> Channel {
+    /// A connection to any gRPC server that listens at `urls`. It runs on the runtime of the caller.
+    /// If it receives nothing for the timeout, it is closed, and opened again when it is needed.
+    pub fn connection(&self, urls: &[String]) -> Channel {
+        let choice = Arc::new(UrlChoice::new(urls));
         // This host name is a placeholder and is never resolved: `dial` connects to the URLs.
         let endpoint = Endpoint::from_static("http://member.sternpost")
-            .connect_timeout(self.silence_max)
-            .http2_keep_alive_interval(self.silence_max / 2)
-            .keep_alive_timeout(self.silence_max / 2)
+            .connect_timeout(self.timeout)
+            .http2_keep_alive_interval(self.timeout / 2)
+            .keep_alive_timeout(self.timeout / 2)
             .keep_alive_while_idle(true)
-            // h2 counts late responses to cancelled calls over the lifetime of the connection: as
-            // resets if it has forgotten the stream, and otherwise against its budget for small frames.
+            // `link` has the reasons for the following settings.
             .http2_max_local_error_reset_streams(None)
             .http2_max_concurrent_reset_streams(0)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -120,22 +113,40 @@ impl GrpcTransport {
 
 impl Transport for GrpcTransport {
     fn channel(&self, route: Route) -> Arc<dyn PeerChannel> {
-        let client = PeerClient::new(self.member_connection(&route.urls))
+        let caller = route.caller;
+        let client = PeerClient::new(self.member_connection(route))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Arc::new(GrpcChannel {
             client,
-            route,
+            caller,
             heartbeats: Repeated::default(),
             read_indexes: Repeated::default(),
         })
+    }
+
+    fn keep(&self, caller: Caller, urls: &[String]) -> BoxFuture<'static, ()> {
+        let connection = |purpose| {
+            let urls = urls.to_vec();
+            self.member_connection(Route {
+                caller,
+                urls,
+                purpose,
+            })
+        };
+        let others = [Purpose::Replication, Purpose::Proposals].map(connection);
+        Box::pin(
+            self.links
+                .clone()
+                .keep(connection(Purpose::Control), others),
+        )
     }
 }
 
 /// A connection to one member.
 struct GrpcChannel {
     client: PeerClient<MemberConnection>,
-    route: Route,
+    caller: Caller,
     heartbeats: Repeated<pb::AppendRequest, pb::AppendResponse>,
     read_indexes: Repeated<pb::ReadIndexRequest, pb::ReadIndexResponse>,
 }
@@ -143,7 +154,7 @@ struct GrpcChannel {
 impl GrpcChannel {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        self.route.caller.write(request.metadata_mut());
+        self.caller.write(request.metadata_mut());
         request
     }
 }

@@ -2,14 +2,10 @@
 //! encryption.
 
 use futures_util::future::{BoxFuture, select_ok};
-use parking_lot::Mutex;
 use std::{
-    collections::BTreeMap,
     io,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
+    net::SocketAddr,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 use tokio::{
@@ -18,17 +14,35 @@ use tokio::{
 };
 
 /// How long a dial has before a member's next URL is dialled too.
-const NEXT_URL_DELAY: Duration = Duration::from_millis(50);
+pub(super) const NEXT_URL_DELAY: Duration = Duration::from_millis(50);
 
 /// A connection.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
+/// A connection, and the address at its other end if it has one.
+pub type Dialled = (Box<dyn Connection>, Option<SocketAddr>);
+
 /// Makes connections.
 pub trait Dial: Send + Sync + 'static {
     /// Connects to the member that listens at this peer URL.
     fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
+
+    /// The addresses of the URL's host, as far as they are known without waiting.
+    fn addresses(&self, _url: &str) -> Vec<SocketAddr> {
+        Vec::new()
+    }
+
+    /// Like [`Self::dial`], but connects to `address` if one is given. The server's certificate must
+    /// still be valid for the URL.
+    fn dial_at<'a>(
+        &'a self,
+        url: &'a str,
+        _address: Option<SocketAddr>,
+    ) -> BoxFuture<'a, io::Result<Dialled>> {
+        Box::pin(async move { Ok((self.dial(url).await?, None)) })
+    }
 }
 
 /// Connections without encryption.
@@ -51,45 +65,27 @@ impl Dial for PlainTcp {
     }
 }
 
-/// For each member that has a channel, the position of the URL that was last connected to. Many
-/// channels serve a single call, and so can't find out that a URL accepts connections but is dead.
-#[derive(Clone, Default)]
-pub(super) struct WorkingUrls(Arc<Mutex<PositionsByUrls>>);
-
-type PositionsByUrls = BTreeMap<Vec<String>, Weak<AtomicUsize>>;
-
-impl WorkingUrls {
-    /// Returns the choice for a new channel.
-    pub(super) fn choice(&self, urls: &[String]) -> Arc<UrlChoice> {
-        let mut positions = self.0.lock();
-        positions.retain(|_, position| position.strong_count() > 0);
-        let working = positions.get(urls).and_then(Weak::upgrade);
-        let working = working.unwrap_or_default();
-        positions.insert(urls.to_vec(), Arc::downgrade(&working));
-        Arc::new(UrlChoice {
-            urls: urls.to_vec(),
-            working,
-            last: Mutex::new(None),
-        })
-    }
-}
-
-/// Chooses among a member's URLs for one channel.
+/// Chooses among a server's URLs for one channel.
 pub(super) struct UrlChoice {
     urls: Vec<String>,
-    working: Arc<AtomicUsize>,
-    /// The position of this channel's last connection. It has failed if the channel dials again.
-    last: Mutex<Option<usize>>,
+    /// The position after that of the last connection, which has failed if the channel dials again.
+    next: AtomicUsize,
 }
 
 impl UrlChoice {
+    pub(super) fn new(urls: &[String]) -> Self {
+        Self {
+            urls: urls.to_vec(),
+            next: AtomicUsize::new(0),
+        }
+    }
+
     /// Connects to any of the URLs, and prefers the one that is most likely to work.
     pub(super) async fn dial(&self, dial: &dyn Dial) -> io::Result<Box<dyn Connection>> {
         if self.urls.is_empty() {
             return Err(io::Error::other("the member has no peer URL"));
         }
-        let after_last = self.last.lock().map(|last| last + 1);
-        let first = after_last.unwrap_or_else(|| self.working.load(Relaxed));
+        let first = self.next.load(Relaxed);
         let dials = (0..self.urls.len()).map(|nth| {
             Box::pin(async move {
                 if nth > 0 {
@@ -100,8 +96,7 @@ impl UrlChoice {
             })
         });
         let ((position, connection), _) = select_ok(dials).await?;
-        *self.last.lock() = Some(position);
-        self.working.store(position, Relaxed);
+        self.next.store(position + 1, Relaxed);
         Ok(connection)
     }
 }
@@ -138,16 +133,14 @@ mod tests {
     #[tokio::test]
     async fn the_first_dial_of_a_channel_gets_past_dead_urls() {
         let urls = ["refuses", "drops", "works"].map(String::from);
-        let choice = WorkingUrls::default().choice(&urls);
+        let choice = UrlChoice::new(&urls);
         assert_eq!(reached(&choice).await, "works");
     }
 
     #[tokio::test]
-    async fn a_new_channel_avoids_the_url_on_which_another_has_failed() {
-        let (urls, working) = (["a", "b"].map(String::from), WorkingUrls::default());
-        let lasting = working.choice(&urls);
-        assert_eq!(reached(&lasting).await, "a");
-        assert_eq!(reached(&lasting).await, "b");
-        assert_eq!(reached(&working.choice(&urls)).await, "b");
+    async fn a_channel_avoids_the_url_on_which_it_has_failed() {
+        let choice = UrlChoice::new(&["a", "b"].map(String::from));
+        assert_eq!(reached(&choice).await, "a");
+        assert_eq!(reached(&choice).await, "b");
     }
 }

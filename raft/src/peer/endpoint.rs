@@ -45,6 +45,8 @@ pub struct Endpoint {
     /// Notified on each heartbeat, so that append responses that were held back (see
     /// `deferred_acks`) are sent.
     heartbeat: Arc<Notify>,
+    /// Has a receiver for each vote that is being cast.
+    voting: watch::Sender<()>,
 }
 
 /// The parts of the node that an endpoint uses.
@@ -136,6 +138,7 @@ impl Endpoint {
         Self {
             parts: Arc::new(parts),
             heartbeat: Arc::default(),
+            voting: watch::Sender::default(),
         }
     }
 
@@ -325,8 +328,13 @@ impl Endpoint {
             ));
         }
         let answer = if pre_vote {
+            // openraft would answer it before the vote, and the next term would void that vote.
+            if self.voting.receiver_count() > 0 {
+                return Err(PeerError::Refused("the member is syncing a vote".into()));
+            }
             self.parts.raft.pre_vote(request).await
         } else {
+            let _voting = self.voting.subscribe();
             self.parts.raft.vote(request).await
         };
         Ok(pb::VoteResponse {

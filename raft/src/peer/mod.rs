@@ -5,8 +5,8 @@
 //! a simulated network. The real one is [`GrpcTransport`], served by [`PeerService`].
 //!
 //! - Client side: `network` implements openraft's network, and `unanswered` matches responses to
-//!   requests; `client`, `dial` and `redial` make the connections. `repeated` keeps a stream for
-//!   frequent calls.
+//!   requests; `client`, `link` and `dial` make the connections. `repeated` keeps a stream for
+//!   frequent calls, and `ask` repeats those that get no answer.
 //! - Server side: `service` and `endpoint`. `deferred_acks` defers some acknowledgements. `propose`
 //!   and `read_index` answer requests from followers.
 //! - Encoding: `codec`, `caller`, `errors`.
@@ -19,6 +19,7 @@
 //!   than etcd's. `virtual_voter`: the extra voter during a change in a mixed cluster.
 
 pub(crate) mod acknowledged;
+mod ask;
 mod caller;
 mod candidacy;
 mod client;
@@ -31,13 +32,13 @@ mod errors;
 pub(crate) mod fuzz;
 mod lag;
 mod leader_contact;
+mod link;
 mod network;
 mod permit;
 mod propose;
 mod reach;
 mod read_index;
 mod recording;
-mod redial;
 mod repeated;
 mod reports;
 mod service;
@@ -48,6 +49,7 @@ mod virtual_voter;
 
 pub(crate) use self::{
     acknowledged::Acknowledgements,
+    ask::ask_until_answered,
     candidacy::Candidacy,
     endpoint::EndpointParts,
     lag::LagRule,
@@ -63,9 +65,9 @@ pub(crate) use self::{
 pub use self::{
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
     client::GrpcTransport,
-    dial::{Connection, Dial, PlainTcp},
+    dial::{Connection, Dial, Dialled, PlainTcp},
     endpoint::Endpoint,
-    redial::MemberConnection,
+    link::MemberConnection,
     service::PeerService,
     transport::{
         Call, Incoming, MESSAGE_BYTES_MAX, NoTransport, PeerChannel, PeerError, Purpose, Route,

@@ -1,10 +1,12 @@
 //! Implements openraft's network on top of a [`Transport`].
 //!
-//! openraft waits for every call until it ends, so each call here has its own timeout.
+//! openraft waits for every call until it ends, and counts a late answer. So the limits here only
+//! end the calls to a dead member, and openraft's own shorter ones are ignored.
 
 mod append_stream;
 
 use super::{
+    ask::ask_until_answered,
     caller::Caller,
     candidacy::Candidacy,
     codec::{Convert, transfer_from_message},
@@ -18,7 +20,7 @@ use crate::{
     state::SnapshotData,
     transfer::{SendError, SnapshotTransfer, export, send},
     types::{
-        Identity, Node, Observer, TransferDirection, TypeConfig, Vote,
+        Identity, Node, Observer, Timing, TransferDirection, TypeConfig, Vote,
         codec::{vote_from_message, vote_to_message},
         etcd_change::VIRTUAL_VOTER,
     },
@@ -27,8 +29,8 @@ use append_stream::Answers;
 use futures_util::Stream;
 use openraft::{
     AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
-    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::{Backoff, RPCOption, RPCTypes, stream_append_sequential},
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption, stream_append_sequential},
     raft::{
         AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -36,9 +38,9 @@ use openraft::{
     type_config::alias::SnapshotOf,
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use sternpost_proto::internal as pb;
-use sternpost_storage::{MemberId, ReadHandle, failpoint};
+use sternpost_storage::{ReadHandle, failpoint};
 use tokio::time::Instant;
 
 type Failure = RPCError<TypeConfig>;
@@ -61,16 +63,11 @@ pub(crate) struct Peers {
     pub(crate) takeover: TakeoverCheck,
     /// How far members may lag behind.
     pub(crate) lag: LagRule,
-    /// openraft creates a new client for each vote. Connecting can take longer than a vote may, so the
-    /// connection is kept for the next attempt.
-    pub(crate) vote_channels: Arc<Mutex<ChannelsByAddress>>,
+    pub(crate) timing: Timing,
 }
 
-/// Channels by the ID and the peer URLs of their member.
-type ChannelsByAddress = BTreeMap<(u64, Vec<String>), Arc<dyn PeerChannel>>;
-
 impl Peers {
-    /// Creates a channel to the member that listens at these peer URLs.
+    /// Creates a channel to a member. `urls` are those in openraft's membership.
     pub(crate) fn channel(
         &self,
         id: u64,
@@ -81,33 +78,26 @@ impl Peers {
             let (urls, reads) = (urls.to_vec(), self.reads.clone());
             return Arc::new(VirtualVoter { urls, reads });
         }
-        let Identity {
-            member_id,
-            cluster_id,
-        } = self.identity;
         self.transport.channel(Route {
-            caller: Caller::new(cluster_id, member_id, id),
-            urls: urls.to_vec(),
+            caller: self.caller(id),
+            urls: self.urls(id, urls),
             purpose,
         })
     }
 
-    fn vote_channel(&self, id: u64, urls: &[String]) -> Arc<dyn PeerChannel> {
-        let (view, mut channels) = (self.reads.view(), self.vote_channels.lock());
-        channels.retain(|(other, other_urls), _| match *other == id {
-            true => other_urls == urls,
-            false => !view.is_removed_member(MemberId(*other)),
-        });
-        let connect = || self.channel(id, urls, Purpose::Replication);
-        channels
-            .entry((id, urls.to_vec()))
-            .or_insert_with(connect)
-            .clone()
+    pub(crate) fn caller(&self, to: u64) -> Caller {
+        Caller::new(self.identity.cluster_id, self.identity.member_id, to)
+    }
+
+    /// A member's applied URLs, or `logged` if the entry that adds it is not applied yet.
+    pub(crate) fn urls(&self, id: u64, logged: &[String]) -> Vec<String> {
+        let view = self.reads.view();
+        let known = view.members().iter().find(|(known, _)| known.0 == id);
+        known.map_or(logged, |(_, it)| &it.peer_urls).to_vec()
     }
 
     fn peer(&self, id: u64, node: &Node, purpose: Purpose) -> Peer {
         Peer {
-            own: self.identity.member_id,
             id,
             purpose,
             channel: self.channel(id, &node.peer_urls, purpose),
@@ -138,11 +128,9 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 
 /// A connection to one member.
 pub(crate) struct Peer {
-    own: u64,
     id: u64,
     purpose: Purpose,
     channel: Arc<dyn PeerChannel>,
-    /// The URLs that the channel connects to.
     urls: Vec<String>,
     peers: Peers,
     /// The last error of this peer that was logged; empty while the peer is responding.
@@ -153,16 +141,9 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Connects to the member's new URLs if they have changed.
-    fn refresh_urls(&mut self) {
-        let view = self.peers.reads.view();
-        let known = view.members().iter().find(|(id, _)| id.0 == self.id);
-        if let Some((_, record)) = known
-            && record.peer_urls != self.urls
-        {
-            self.urls.clone_from(&record.peer_urls);
-            self.channel = self.peers.channel(self.id, &self.urls, self.purpose);
-        }
+    /// The channel for votes and transfers, which openraft would queue behind entries.
+    fn control(&self) -> Arc<dyn PeerChannel> {
+        self.peers.channel(self.id, &self.urls, Purpose::Control)
     }
 
     /// Whether the member has published its client URLs, according to the local applied state. If
@@ -191,30 +172,21 @@ impl Peer {
         }
     }
 
+    /// Logs the result of a call, and converts its error for openraft.
+    fn outcome<T>(&self, result: Result<T, PeerError>) -> Result<T, Failure> {
+        let answer = result.map_err(|error| self.failure(&error))?;
+        self.log_status(None);
+        Ok(answer)
+    }
+
     /// Waits for a call, but not longer than `limit`.
     async fn within<T>(
         &self,
         limit: Duration,
-        action: RPCTypes,
         call: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, Failure> {
-        match tokio::time::timeout(limit, call).await {
-            Ok(Ok(answer)) => {
-                self.log_status(None);
-                Ok(answer)
-            }
-            Ok(Err(error)) => Err(self.failure(&error)),
-            Err(_elapsed) => {
-                self.log_status(Some(&PeerError::TimedOut));
-                Err(Timeout {
-                    action,
-                    id: self.own,
-                    target: self.id,
-                    timeout: limit,
-                }
-                .into())
-            }
-        }
+        let result = tokio::time::timeout(limit, call).await;
+        self.outcome(result.unwrap_or(Err(PeerError::TimedOut)))
     }
 
     /// Logs this peer's error if it differs from the last error logged. `None` means that the peer
@@ -251,7 +223,6 @@ impl Peer {
         &self,
         request: &VoteRequest<TypeConfig>,
         pre_vote: bool,
-        option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
         let takeover = &self.peers.takeover;
         let message = pb::VoteRequest {
@@ -260,12 +231,12 @@ impl Peer {
             addressee_has_run: self.has_run(),
             ..request.to_message()
         };
-        let channel = self.peers.vote_channel(self.id, &self.urls);
+        let channel = self.control();
         let call = async {
             let answer = channel.vote(message).await?;
             takeover.compare(answer.etcd_term).map(|()| answer)
         };
-        let answer = self.within(option.soft_ttl(), RPCTypes::Vote, call).await?;
+        let answer = self.within(self.peers.timing.request(), call).await?;
         self.read(answer)
     }
 }
@@ -281,18 +252,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, Failure> {
-        self.refresh_urls();
         failpoint!("raftBeforeLeaderSend");
         let mut message = request.to_message();
         self.peers.takeover.name_terms(&mut message);
         let asked_at = Instant::now();
-        let call = self.channel.append_one(message);
-        // An answer that takes longer than the heartbeat interval still confirms the leadership.
-        let answer = self
-            .within(option.hard_ttl() * 2, RPCTypes::AppendEntries, call)
-            .await?;
+        let term = request.vote.leader_id.term;
+        let call = || match self.peers.candidacy.has_stepped_down(term) {
+            true => Box::pin(std::future::ready(Err(PeerError::TimedOut))),
+            false => self.channel.append_one(message.clone()),
+        };
+        let answer = self.outcome(ask_until_answered(self.peers.timing, call).await)?;
         let report = Report {
             asked_at,
             is_stuck: answer.is_stuck,
@@ -315,7 +286,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        self.refresh_urls();
         match self.purpose {
             Purpose::Control => stream_append_sequential(self, input, option),
             _ => Box::pin(self.open_stream(input)),
@@ -325,19 +295,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.refresh_urls();
-        self.ask_vote(&request, false, &option).await
+        self.ask_vote(&request, false).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.refresh_urls();
-        self.ask_vote(&request, true, &option).await
+        self.ask_vote(&request, true).await
     }
 
     async fn full_snapshot(
@@ -347,7 +315,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.refresh_urls();
         let failed = |error: SendError| -> StreamingError<TypeConfig> {
             let text = AnyError::error(format!("member {:x}: snapshot: {error}", self.id));
             match error {
@@ -381,21 +348,20 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
         // openraft tells all voters about a transfer, but members accept the request only if they
         // are its target.
         if *request.to_node_id() != self.id {
             return Ok(Ok(()));
         }
-        self.refresh_urls();
-        let call = self.channel.transfer_leader(pb::TransferLeaderRequest {
+        let channel = self.control();
+        let call = channel.transfer_leader(pb::TransferLeaderRequest {
             is_automatic: !self.peers.candidacy.is_moving(),
             ..request.to_message()
         });
-        // The call opens a connection first, which takes several round trips with TLS.
         let answer = self
-            .within(2 * option.hard_ttl(), RPCTypes::TransferLeader, call)
+            .within(self.peers.timing.round(), call)
             .await
             .inspect_err(|_| self.peers.reports.forget(self.id))?;
         Ok(transfer_from_message(&request, answer))

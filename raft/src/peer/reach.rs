@@ -12,9 +12,9 @@ use sternpost_proto::internal as pb;
 use sternpost_storage::ReadHandle;
 use tokio::time::timeout;
 
-/// Returns those of `members` that respond on a new connection within half an election timeout.
+/// Returns those of `members` that respond within an election timeout.
 pub(super) async fn reachable(parts: &EndpointParts, members: &[u64]) -> Vec<u64> {
-    let limit = parts.disks.election_timeout / 2;
+    let limit = parts.disks.election_timeout;
     let mut calls = Vec::new();
     for route in routes(parts.identity, &parts.reads, members) {
         let id = route.caller.to;

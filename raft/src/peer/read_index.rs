@@ -3,19 +3,20 @@
 
 use crate::{
     apply::Raft,
-    types::{LogId, ReadIndexError, TypeConfig, Vote},
+    types::{LogId, ReadIndexError, Timing, TypeConfig, Vote},
 };
 use openraft::{
     ReadPolicy, ServerState,
     errors::{Fatal, LinearizableReadError, RaftError},
+    raft::linearizable_read::LinearizerOption,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Returns the read index after a quorum has confirmed that this member leads. The result is never
 /// `None`. It is an `Option` only because the field in the peer message is optional.
 pub(crate) async fn read_position(raft: &Raft) -> Result<Option<LogId>, ReadIndexError> {
     let linearizer = raft
-        .get_read_linearizer(ReadPolicy::ReadIndex)
+        .get_read_linearizer(quorum_round(raft))
         .await
         .map_err(|error| refusal(&error))?;
     Ok(Some(*linearizer.read_log_id().log_id()))
@@ -46,6 +47,12 @@ pub(super) async fn position_confirmed_by(raft: &Raft, follower: u64, vote: Vote
         (leads && is_settled && voters.iter().all(is_majority)).then_some(committed)
     });
     confirmed.await.ok()?
+}
+
+/// A round may take two round trips, because its heartbeats wait for the answers to earlier ones.
+fn quorum_round(raft: &Raft) -> LinearizerOption {
+    let timing = Timing::new(Duration::from_millis(raft.config().election_timeout_max));
+    LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timing.round())
 }
 
 fn refusal(error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> ReadIndexError {

@@ -9,6 +9,7 @@
 
 use super::{
     acknowledged::{Acknowledgements, durable},
+    caller::Caller,
     transport::{Call, Incoming, PeerChannel, PeerError, Route, Transport},
 };
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
     },
     wal::LogStore,
 };
-use futures_util::{StreamExt as _, stream::BoxStream};
+use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
 use parking_lot::Mutex;
 use std::sync::{
     Arc,
@@ -51,6 +52,10 @@ impl Transport for RecordingTransport {
             record,
             log: self.log.clone(),
         })
+    }
+
+    fn keep(&self, caller: Caller, urls: &[String]) -> BoxFuture<'static, ()> {
+        self.transport.keep(caller, urls)
     }
 }
 

@@ -87,8 +87,7 @@ pub(super) fn repeats<T>(response: &Response<T>) -> bool {
     response.metadata().contains_key(REPEATS)
 }
 
-/// The called side: answers each request in turn. A refusal of the first one fails the call at once,
-/// which makes the caller dial again.
+/// The called side: answers each request in turn. A refusal of the first one fails the call at once.
 pub(super) async fn serve<Q, A, F>(
     call: Request<Streaming<Q>>,
     answer: impl Fn(Caller, Q) -> F + Send + Sync + 'static,

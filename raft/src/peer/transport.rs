@@ -25,6 +25,8 @@ pub enum Purpose {
     Snapshot,
     /// Proposals forwarded by a follower.
     Proposals,
+    /// Calls that are not part of raft, such as probes and lease renewals.
+    Duties,
 }
 
 /// Describes a connection to make: the caller, the called member and its URLs, and the purpose.
@@ -43,6 +45,12 @@ pub trait Transport: Send + Sync + 'static {
     /// Creates a channel to a member. It connects on first use, and reconnects as needed. Called on
     /// the raft thread's runtime.
     fn channel(&self, route: Route) -> Arc<dyn PeerChannel>;
+
+    /// Keeps the connections to the member `caller.to` open while the future runs. From now on, all
+    /// channels to the member reconnect to `urls`.
+    fn keep(&self, _caller: Caller, _urls: &[String]) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
 
     /// Whether the cluster may have etcd members.
     fn is_mixed(&self) -> bool {

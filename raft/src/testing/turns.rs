@@ -106,6 +106,11 @@ impl LogTurns {
         self.0.turn()
     }
 
+    /// Whether records wait for the writer.
+    pub fn is_due(&self) -> bool {
+        self.0.writing().waits().is_some()
+    }
+
     /// The log, for inspection.
     pub fn log(&self) -> &LogStore {
         &self.0

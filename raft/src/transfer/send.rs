@@ -2,7 +2,7 @@
 //! installed there.
 
 use super::upload::Upload;
-use crate::state::OwnState;
+use crate::{state::OwnState, types::DATA_SILENCE};
 use futures_util::{Stream, StreamExt as _, stream::BoxStream};
 use std::{
     fmt,
@@ -18,12 +18,6 @@ use tokio::{
 
 /// The maximum number of file chunks queued between the thread that reads them and the network.
 const QUEUED_CHUNKS_MAX: usize = 4;
-
-/// How long the receiver may take to answer the call.
-const OPENING_MAX: Duration = Duration::from_secs(5);
-
-/// How long the receiver may be silent. It reports its progress while it works.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The pause after a failed transfer. The pause is needed because each attempt costs a flush and a
 /// checkpoint of the store.
@@ -62,7 +56,7 @@ where
 {
     let (uploads, mut pieces) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let outgoing = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
-    let call = tokio::time::timeout(OPENING_MAX, exchange(outgoing.boxed())).await;
+    let call = tokio::time::timeout(DATA_SILENCE, exchange(outgoing.boxed())).await;
     let call = call.map_err(|_| "no answer in time".to_owned())?;
     let mut steps = call.map_err(|error| error.to_string())?;
     // The store is copied only after the receiver has answered the call.
@@ -128,7 +122,8 @@ where
 {
     let mut have = Some(have);
     loop {
-        let step = tokio::time::timeout(SILENCE_MAX, steps.next()).await;
+        // The receiver reports its progress while it works.
+        let step = tokio::time::timeout(DATA_SILENCE, steps.next()).await;
         let step = match step {
             Ok(Some(step)) => step.map_err(|error| error.to_string())?,
             Ok(None) => return Err("the receiver has ended the transfer".into()),

@@ -18,8 +18,8 @@ mod payload;
 mod proposal;
 mod raft;
 mod reply;
+mod timing;
 
-pub(crate) use self::leadership::RaftStatus;
 pub use self::{
     acknowledged::Acknowledged,
     append_guard::AppendGuard,
@@ -33,4 +33,8 @@ pub use self::{
     proposal::{Data, Proposal},
     raft::{CommittedLeaderId, Entry, LogId, StoredMembership, TypeConfig, Vote, log_id},
     reply::{ProposalGuard, Reply},
+};
+pub(crate) use self::{
+    leadership::RaftStatus,
+    timing::{DATA_SILENCE, Timing},
 };

@@ -258,6 +258,15 @@ impl Wal {
         self.shared.inner.lock().vote = Some(vote);
     }
 
+    /// Records that the candidate of the durable vote has won. The record is written together with
+    /// the next ones.
+    pub fn save_election_result(&self, vote: Vote) -> io::Result<()> {
+        let mut inner = self.shared.open()?;
+        inner.push(Op::Vote(vote))?;
+        inner.vote = Some(vote);
+        Ok(())
+    }
+
     /// Removes the entries after `after`.
     pub fn truncate(&self, after: Option<LogId>) -> io::Result<()> {
         let inner = self.push(Op::Truncate(after))?;

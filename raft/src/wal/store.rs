@@ -2,7 +2,7 @@
 //!
 //! It upholds openraft's storage contract:
 //!
-//! - A vote is durable when `save_vote` returns.
+//! - A vote's term and candidate are durable when `save_vote` returns.
 //! - Entries can be read when `append` returns, and its callback is called after their fdatasync.
 //! - All writes reach the disk in the order of the calls.
 //! - The log never has a hole.
@@ -420,6 +420,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        // openraft saves a vote again once its candidate has won. A member that forgets the result
+        // has still voted, so no election waits for two more syncs.
+        let cast = Vote {
+            committed: false,
+            ..*vote
+        };
+        if vote.committed && self.wal.vote() == Some(cast) {
+            return self.wal.save_election_result(*vote);
+        }
         failpoint!("raftBeforeSaveVote");
         let durable = self.wal.save_vote(*vote)?;
         let stopped = |_| io::Error::other("the log is closed");

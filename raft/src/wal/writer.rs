@@ -30,7 +30,7 @@ use sternpost_storage::failpoint;
 /// A write that takes longer than this marks the disk as slow. While the disk is slow, no caller
 /// writes inline. The limit equals the default heartbeat interval.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
-/// How long a disk counts as slow after a slow write.
+/// A disk counts as fast again with a quick write that comes this long after the last slow one.
 const SLOW_FOR: Duration = Duration::from_secs(1);
 /// Why the writer stops writing.
 pub(super) enum Halt {
@@ -212,7 +212,7 @@ impl Writer {
 
     /// Whether the disk counts as fast: no recent write was slow.
     pub fn is_quick(&self) -> bool {
-        self.slow.is_none_or(|slow| slow.elapsed() > SLOW_FOR)
+        self.slow.is_none()
     }
 
     /// Sets whether the disk counts as fast.
@@ -246,6 +246,7 @@ impl Writer {
             if took > SLOW_SYNC {
                 self.slow = Some(Instant::now());
             }
+            self.slow.take_if(|slow| slow.elapsed() > SLOW_FOR);
             self.observer.log_written(bytes, took);
             failpoint!("raftAfterSave");
             self.batch.finish(Ok(()));

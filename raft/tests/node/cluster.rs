@@ -323,20 +323,14 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
 
 /// The first URL leads to another member, as a stale DNS record would.
 #[tokio::test]
-async fn a_channel_dials_again_after_a_refusal() {
+async fn a_channel_skips_the_url_of_another_member() {
     let mut cluster = with_timeout(Cluster::start(2)).await;
     let caller = Caller::new(harness::CLUSTER, 3, 2);
     let mut route = cluster.route(1, caller);
     route.urls.extend(cluster.route(2, caller).urls);
-    let channel = GrpcTransport::plain(10 * TIMEOUT).channel(route);
-    let mut refusals = 0;
-    with_timeout(async {
-        while let Err(error) = channel.members(MembersRequest {}).await {
-            assert!(error.to_string().contains("this is member 1"), "{error}");
-            refusals += 1;
-        }
-    })
-    .await;
-    assert!(refusals > 0);
+    let channel = GrpcTransport::plain(ELECTION).channel(route);
+    with_timeout(channel.members(MembersRequest {}))
+        .await
+        .unwrap();
     cluster.stop_all().await;
 }

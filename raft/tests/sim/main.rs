@@ -34,6 +34,7 @@ mod runner;
 mod scenarios;
 mod script;
 mod trace;
+mod weather;
 mod world;
 
 use runner::{Run, run_all, seeds};

@@ -192,7 +192,14 @@ impl Member {
         let disk = plan.disk.clone();
         self.stuck = Arc::default();
         let (log, stuck) = (parts.log.clone(), self.stuck.clone());
-        tokio::spawn(write(log, disk.clone(), chance.fork(), stuck.clone()));
+        let sync_ms = plan.weather.map_or(0, |it| it.sync_ms(self.id));
+        tokio::spawn(write(
+            log,
+            disk.clone(),
+            sync_ms,
+            chance.fork(),
+            stuck.clone(),
+        ));
         let store = self.store.clone();
         tokio::spawn(apply(parts.apply, store, disk, chance.fork(), stuck));
         tokio::spawn(housekeep(parts.housekeeper, self.faults.clone()));
@@ -396,10 +403,20 @@ async fn wait_while_stuck(left: &AtomicU64, disk: &plan::Disk, close: impl Fn())
     }
 }
 
-async fn write(log: LogTurns, disk: plan::Disk, mut chance: Chance, stuck: Arc<Stuck>) {
+async fn write(
+    log: LogTurns,
+    disk: plan::Disk,
+    sync_ms: u64,
+    mut chance: Chance,
+    stuck: Arc<Stuck>,
+) {
     loop {
-        log.log().set_quick(!chance.permille(disk.busy));
+        log.log()
+            .set_quick(!chance.permille(disk.busy) && sync_ms == 0);
         sleep(latency(&mut chance, disk.write_max, &disk)).await;
+        if sync_ms > 0 && log.is_due() && !disk.calm.load(Ordering::Relaxed) {
+            sleep(Duration::from_millis(sync_ms)).await;
+        }
         wait_while_stuck(&stuck.log, &disk, || log.log().set_quick(false)).await;
         if !log.turn() {
             return;

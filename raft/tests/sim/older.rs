@@ -98,6 +98,7 @@ impl World {
             }
         }
         self.net.heal(Wire {
+            delay_min: self.plan.wire.delay_min.min(20_000),
             delay_max: self.plan.wire.delay_max.min(20_000),
             lost: 0,
             breaks: 0,

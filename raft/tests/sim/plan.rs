@@ -1,6 +1,6 @@
 //! The parameters that a seed determines before the run.
 
-use crate::chance::Chance;
+use crate::{chance::Chance, weather::Weather};
 use std::sync::{Arc, atomic::AtomicBool};
 
 /// The parameters of one run. Probabilities are in thousandths and times are in microseconds,
@@ -24,6 +24,7 @@ pub struct Plan {
     pub think_max: u64,
     pub wire: Wire,
     pub disk: Disk,
+    pub weather: Option<Weather>,
     pub snapshot_entries: u64,
     pub catchup_entries: u64,
     /// How much faster or slower than the simulation's global clock the members' clocks may be.
@@ -61,6 +62,18 @@ pub struct Disk {
 
 impl Plan {
     pub fn of(seed: u64, chance: &mut Chance) -> Self {
+        let mut plan = Self::in_fair_weather(seed, chance);
+        if seed % 3 == 1 {
+            let weather = Weather::draw(chance);
+            plan.wire.delay_min = weather.wire().delay_min;
+            plan.wire.delay_max = weather.wire().delay_max;
+            plan.disk.stalls = 0;
+            plan.weather = Some(weather);
+        }
+        plan
+    }
+
+    fn in_fair_weather(seed: u64, chance: &mut Chance) -> Self {
         let calm = chance.permille(150);
         let fault = |chance: &mut Chance, max: u64| if calm { 0 } else { chance.between(0, max) };
         Self {
@@ -91,6 +104,7 @@ impl Plan {
                 stalls: fault(chance, 5),
                 calm: Arc::default(),
             },
+            weather: None,
             snapshot_entries: chance.pick(&[20, 100, 1000]),
             // Never purge the log. A follower that needed purged entries would have to receive a
             // snapshot, and this simulation does not cover snapshots.
@@ -126,7 +140,7 @@ impl Plan {
             },
             skew: 0,
             crash_at_votes: 0,
-            ..Self::of(seed, chance)
+            ..Self::in_fair_weather(seed, chance)
         }
     }
 }

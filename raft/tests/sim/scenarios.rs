@@ -38,6 +38,10 @@ macro_rules! scenarios {
 pub static ALL: &[Scenario] = scenarios! {
     minority: [0; 5],
     longest_log_without_quorum: [0; 3],
+    short_pauses: [0; 3],
+    deaf_leader: [0; 3],
+    late_vote: [0; 3],
+    distant_followers: [0; 3],
     drain: [0; 5],
     successor_has_crashed: [0, 0, 0, 1, 2],
     successor_is_stopping: [0, 1, 2],
@@ -62,7 +66,8 @@ pub fn named(name: &str) -> &'static Scenario {
 fn minority(world: &mut World) -> Checked {
     world.begin_with_leader(1)?;
     (3..=5).for_each(|id| world.kill(id));
-    world.run_for(2 * SECOND)?;
+    // etcd takes two to four election timeouts.
+    world.run_for(7 * SECOND / 2)?;
     let knows_leader = |world: &World| {
         let mut nodes = world.members.values().filter_map(|member| member.node());
         nodes.any(|node| node.status().leadership.leader.is_some())
@@ -83,6 +88,54 @@ fn longest_log_without_quorum(world: &mut World) -> Checked {
     world.run_for(5 * SECOND)?;
     world.start(2)?;
     world.expect_leader(&[1], 3 * SECOND)
+}
+
+/// Neither a pause of the leader nor a longer one of all followers costs an election.
+fn short_pauses(world: &mut World) -> Checked {
+    world.begin_with_leader(1)?;
+    for (paused, time) in [(1..=1, 8 * SECOND / 10), (2..=3, 12 * SECOND / 10)] {
+        for (_, member) in world.members.range_mut(paused) {
+            member.paused_until = world.now + time;
+        }
+        world.expect_no_change(4 * SECOND)?;
+    }
+    Ok(())
+}
+
+/// A leader that gets no responses stops sending, so that its followers can elect another.
+fn deaf_leader(world: &mut World) -> Checked {
+    world.begin_with_leader(1)?;
+    world.net.with(|inner| inner.cut.extend([(2, 1), (3, 1)]));
+    world.expect_leader(&[2, 3], 7 * SECOND / 2)
+}
+
+/// A vote counts although its sync takes several election timeouts.
+fn late_vote(world: &mut World) -> Checked {
+    world.begin_with_leader(1)?;
+    world.quiet = true;
+    world.run_for(SECOND)?;
+    let term = |world: &World| world.members[&2].node().map_or(0, |node| node.term());
+    let before = term(world);
+    // The stall hits the voter, which has the second turn.
+    let voter = if before % 2 == 0 { 3 } else { 2 };
+    world.members[&voter]
+        .stuck
+        .log
+        .store(5000, Ordering::Relaxed);
+    world.kill(1);
+    world.expect_leader(&[2, 3], 6 * SECOND)?;
+    match term(world) - before {
+        1 => Ok(()),
+        terms => Err(format!("the election took {terms} terms")),
+    }
+}
+
+/// An idle leader stays while its heartbeats are answered, even after 0.85 election timeouts.
+fn distant_followers(world: &mut World) -> Checked {
+    world.begin_with_leader(1)?;
+    world.quiet = true;
+    world.net.with(|inner| inner.wire.delay_min = 425_000);
+    world.expect_no_change(10 * SECOND)
 }
 
 /// The second leader doesn't choose the first, which responded a moment ago.

@@ -162,6 +162,9 @@ impl World {
         if let Some(scenario) = self.scenario {
             return (scenario.script)(self);
         }
+        if let Some(weather) = self.plan.weather {
+            self.weather_phase(weather)?;
+        }
         while self.now < self.plan.faults_for || self.older.is_some() {
             self.inject_faults()?;
             self.step()?;

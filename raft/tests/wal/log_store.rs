@@ -169,6 +169,26 @@ fn a_disk_that_lies_about_syncs_loses_entries() {
 }
 
 #[test]
+fn the_result_of_an_election_becomes_durable_with_the_next_entry() {
+    run(async {
+        let (files, mut log) = in_memory();
+        let durable_vote = || after_power_cut(&files).1.vote;
+        let (cast, won) = (Vote::new(1, 2), Vote::new_committed(1, 2));
+        log.save_vote(&cast).await.unwrap();
+        log.save_vote(&won).await.unwrap();
+        assert_eq!(log.read_vote().await.unwrap(), Some(won));
+        assert_eq!(durable_vote(), Some(cast));
+        let appended = append(&mut log, [entry(1, 0, 10)]).await;
+        appended.await.unwrap().unwrap();
+        assert_eq!(durable_vote(), Some(won));
+        // The winner of a vote that this member has not cast is synced at once.
+        log.save_vote(&Vote::new(2, 2)).await.unwrap();
+        log.save_vote(&Vote::new_committed(2, 3)).await.unwrap();
+        assert_eq!(durable_vote(), Some(Vote::new_committed(2, 3)));
+    });
+}
+
+#[test]
 fn a_vote_is_durable_before_save_vote_returns() {
     run(async {
         let (files, mut log) = in_memory();

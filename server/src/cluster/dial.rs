@@ -1,25 +1,36 @@
 //! Connections to other members, over TCP or Unix sockets, with or without TLS. The transferred
 //! bytes are counted for the metrics.
 
-use futures_util::future::BoxFuture;
+use super::names::Names;
+use futures_util::future::{BoxFuture, select_ok};
+use socket2::SockRef;
 use std::{
     io,
+    net::SocketAddr,
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 use sternpost_autojoin::PeerRoutes;
 use sternpost_config::Url;
 use sternpost_metrics::{Metrics, PeerBytes, RemoteEnd, Traffic};
-use sternpost_raft::peer::{Connection, Dial};
+use sternpost_raft::peer::{Connection, Dial, Dialled};
 use sternpost_tls::TlsDialer;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::UnixStream,
+    net::{TcpStream, UnixStream},
 };
 
 /// The host name used to verify the certificate if a Unix socket's URL has no host.
 const LOCAL_HOST: &str = "localhost";
+
+/// The kernel closes a connection that delivers no byte for this long, as after a firewall has
+/// forgotten it. A slow link delivers some. etcd waits as long.
+const UNDELIVERED_MAX: Duration = Duration::from_secs(5);
+
+/// How long an address has before the next one of its host is dialled too.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(50);
 
 /// Makes connections to other members.
 pub fn dial(
@@ -31,6 +42,7 @@ pub fn dial(
         traffic: metrics.traffic.clone(),
         tls,
         routes,
+        names: Names::default(),
     })
 }
 
@@ -39,49 +51,97 @@ struct CountedDial {
     traffic: Arc<Traffic>,
     routes: Option<Arc<PeerRoutes>>,
     tls: Arc<TlsDialer>,
+    names: Names,
 }
 
 impl Dial for CountedDial {
     fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        Box::pin(async move { Ok(self.dial_at(url, None).await?.0) })
+    }
+
+    fn addresses(&self, url: &str) -> Vec<SocketAddr> {
+        let Ok(target) = self.redirect(url) else {
+            return Vec::new();
+        };
+        match Url::parse(target.as_deref().unwrap_or(url)) {
+            Ok(parsed) if !parsed.scheme.is_file() => self.names.known(&parsed.authority),
+            _ => Vec::new(),
+        }
+    }
+
+    fn dial_at<'a>(
+        &'a self,
+        url: &'a str,
+        address: Option<SocketAddr>,
+    ) -> BoxFuture<'a, io::Result<Dialled>> {
         Box::pin(async move {
             if let Some(routes) = &self.routes {
                 routes.opened().await;
             }
-            let route = self.routes.clone().map(|routes| Route {
-                target: routes.redirect(url),
-                listed: url.to_owned(),
-                routes,
-            });
-            let target = route.as_ref().and_then(|route| route.target.as_deref());
-            if let (Some(routes), None) = (&self.routes, target) {
-                routes.admit(url).map_err(io::Error::other)?;
-            }
-            let inner: Box<dyn Connection> = match Url::parse(target.unwrap_or(url)) {
-                Ok(parsed) if parsed.scheme.is_file() => self.dial_file(&parsed).await?,
-                Ok(parsed) => {
-                    let scheme = if parsed.scheme.is_tls() {
-                        "https"
-                    } else {
-                        "http"
-                    };
-                    let endpoint = format!("{scheme}://{}", parsed.authority);
-                    Box::new(self.tls.dial(&endpoint).await?)
-                }
+            let target = self.redirect(url)?;
+            let (inner, reached): Dialled = match Url::parse(target.as_deref().unwrap_or(url)) {
+                Ok(parsed) if parsed.scheme.is_file() => (self.dial_file(&parsed).await?, None),
+                Ok(parsed) => self.dial_host(&parsed, address).await?,
                 // The member list may contain a URL that was accepted by an older version and would
                 // be rejected today.
-                Err(_) => Box::new(self.tls.dial(url).await?),
+                Err(_) => (Box::new(self.tls.dial(url).await?), None),
             };
-            let bytes = self.traffic.of(RemoteEnd::Outgoing(url.to_owned()));
-            Ok(Box::new(Counted {
+            let counted = Counted {
                 inner,
-                bytes,
-                route,
-            }) as Box<dyn Connection>)
+                bytes: self.traffic.of(RemoteEnd::Outgoing(url.to_owned())),
+                route: self.routes.clone().map(|routes| Route {
+                    routes,
+                    listed: url.to_owned(),
+                    target,
+                }),
+            };
+            Ok((Box::new(counted) as Box<dyn Connection>, reached))
         })
     }
 }
 
 impl CountedDial {
+    /// The URL that automatic membership has found for `url`. Fails if it forbids the connection.
+    fn redirect(&self, url: &str) -> io::Result<Option<String>> {
+        let Some(routes) = &self.routes else {
+            return Ok(None);
+        };
+        let target = routes.redirect(url);
+        if target.is_none() {
+            routes.admit(url).map_err(io::Error::other)?;
+        }
+        Ok(target)
+    }
+
+    /// Connects to `address`, or else to any address of the URL's host.
+    async fn dial_host(&self, url: &Url, address: Option<SocketAddr>) -> io::Result<Dialled> {
+        let addresses = match address {
+            Some(address) => vec![address],
+            None => self.names.resolve(&url.authority).await?,
+        };
+        let dials = (0..).zip(addresses).map(|(nth, address)| {
+            Box::pin(async move {
+                if nth > 0 {
+                    tokio::time::sleep(NEXT_ADDRESS_DELAY * nth).await;
+                }
+                self.tls.connect(address).await
+            })
+        });
+        let (socket, _) = select_ok(dials).await?;
+        // Some sandboxes lack this option.
+        let _ = SockRef::from(&socket).set_tcp_user_timeout(Some(UNDELIVERED_MAX));
+        let reached = socket.peer_addr().ok();
+        if !url.scheme.is_tls() {
+            return Ok((Box::new(socket), reached));
+        }
+        // The handshake runs on another runtime.
+        let socket = socket.into_std()?;
+        let secured = self
+            .tls
+            .secure(async { TcpStream::from_std(socket) }, &url.authority);
+        Ok((Box::new(secured.await?), reached))
+    }
+
     /// Connects to the socket of a `unix://` or `unixs://` URL.
     async fn dial_file(&self, url: &Url) -> io::Result<Box<dyn Connection>> {
         let path = url.socket_path();
@@ -120,10 +180,11 @@ impl AsyncRead for Counted {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Drop the connection if the route has changed: another member may own the old address by
+        // Drop the connection if the member has moved: another member may own the old address by
         // now, and would keep the connection open.
         if let Some(route) = &self.route
-            && route.routes.redirect(&route.listed) != route.target
+            && let current @ Some(_) = route.routes.redirect(&route.listed)
+            && current != route.target
         {
             return Poll::Ready(Err(io::Error::other("the member's address has changed")));
         }
@@ -181,6 +242,7 @@ mod tests {
     fn dial() -> CountedDial {
         CountedDial {
             routes: None,
+            names: Names::default(),
             traffic: Arc::default(),
             tls: Arc::new(TlsDialer::of_client(ClientFiles::default()).unwrap()),
         }

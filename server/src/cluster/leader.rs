@@ -1,14 +1,13 @@
 //! Forwards requests to the leader.
 
 use crate::{error::ApiError, member::Member};
-use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use sternpost_proto::internal::{
     self as pb, change_members_request::Change as ChangeRequest, duties_client::DutiesClient,
 };
 use sternpost_raft::{
     Identity,
-    peer::{Caller, GrpcTransport, MemberConnection},
+    peer::{Caller, GrpcTransport, MemberConnection, Purpose, Route},
 };
 use tokio::{
     runtime::Handle,
@@ -27,20 +26,12 @@ pub enum CurrentLeader {
     Other(u64, Vec<String>),
 }
 
-/// A client for the current leader. The connection is kept until the leader changes.
+/// A client for the current leader. It shares the connections that the probes keep open.
 pub struct LeaderLink {
     member: Arc<Member>,
     transport: GrpcTransport,
     /// The runtime on which the connections live.
     runtime: Handle,
-    last: Mutex<Option<Link>>,
-}
-
-#[derive(Clone)]
-struct Link {
-    leader: u64,
-    urls: Vec<String>,
-    client: DutiesClient<MemberConnection>,
 }
 
 impl LeaderLink {
@@ -50,41 +41,36 @@ impl LeaderLink {
             member,
             transport,
             runtime: Handle::current(),
-            last: Mutex::new(None),
         }
     }
 
-    /// A connection to the member with these peer URLs.
-    pub fn connection(&self, urls: &[String]) -> MemberConnection {
+    /// A client for the member with this ID and these peer URLs.
+    pub fn to(&self, id: u64, urls: &[String]) -> DutiesClient<MemberConnection> {
         let _on = self.runtime.enter();
-        self.transport.member_connection(urls)
-    }
-
-    fn to(&self, leader: u64, urls: &[String]) -> DutiesClient<MemberConnection> {
-        let mut last = self.last.lock();
-        if let Some(link) = &*last
-            && link.leader == leader
-            && link.urls == urls
-        {
-            return link.client.clone();
-        }
-        let client = DutiesClient::new(self.connection(urls));
-        *last = Some(Link {
-            leader,
+        DutiesClient::new(self.transport.member_connection(Route {
+            caller: self.caller(id),
             urls: urls.to_vec(),
-            client: client.clone(),
-        });
-        client
+            purpose: Purpose::Duties,
+        }))
     }
 
-    /// Wraps a message in a request that identifies this member as the caller.
-    pub fn request<T>(&self, to: u64, message: T) -> Request<T> {
+    /// Records the addresses from which a member calls.
+    pub fn note_addresses(&self, id: u64, addresses: Vec<SocketAddr>) {
+        self.transport.note_addresses(self.caller(id), addresses);
+    }
+
+    fn caller(&self, to: u64) -> Caller {
         let Identity {
             member_id,
             cluster_id,
         } = self.member.identity;
+        Caller::new(cluster_id, member_id, to)
+    }
+
+    /// Wraps a message in a request that identifies this member as the caller.
+    pub fn request<T>(&self, to: u64, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        Caller::new(cluster_id, member_id, to).write(request.metadata_mut());
+        self.caller(to).write(request.metadata_mut());
         request
     }
 

@@ -2,6 +2,7 @@
 //! probes, membership changes, the cluster version and corruption checks.
 //!
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
+//!   `names` resolves their names, and `announce` tells them this member's address.
 //! - `probe` checks periodically which members answer. `consistency` compares their data.
 //!   `takeover_check` has it compare the data that came from etcd.
 //! - `change` implements membership changes, and `promote` promotes learners automatically.
@@ -12,6 +13,7 @@
 //! - `mixed` has the server's part while other members may run etcd.
 //! - `follow` reacts to changes of the member list and of authentication.
 
+mod announce;
 mod backup_duty;
 mod change;
 mod consistency;
@@ -20,6 +22,7 @@ mod feature_level;
 mod follow;
 mod leader;
 mod mixed;
+mod names;
 mod probe;
 mod promote;
 mod publish;

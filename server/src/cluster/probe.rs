@@ -9,13 +9,14 @@
 //! therefore detects it.
 
 use super::{
+    announce,
     backup_duty::{BackupDuty, BackupStatus},
     leader::LeaderLink,
 };
 use crate::member::Member;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use sternpost_inspect::doctor::PeerStates;
 use sternpost_proto::internal::{self as pb, ProbeRequest, duties_client::DutiesClient};
 use sternpost_raft::peer::{MemberConnection, PeerError};
@@ -76,7 +77,7 @@ impl Probes {
     }
 }
 
-/// A connection that is used only for probes.
+/// The connection to a member.
 struct Link {
     urls: Vec<String>,
     client: DutiesClient<MemberConnection>,
@@ -241,8 +242,13 @@ impl Prober {
         join_all(lost.into_iter().map(|(id, client)| self.probe(id, client))).await;
     }
 
-    /// Marks a peer as active when a request from it arrives.
-    pub fn mark_active(&self, id: u64) {
+    /// Marks a peer as active when a request from it arrives, and notes where it listens.
+    pub fn note_call<T>(&self, id: u64, request: &Request<T>) {
+        let source = request.extensions().get::<SocketAddr>();
+        let addresses = source.map(|it| announce::read(request.metadata(), it.ip()));
+        if let Some(addresses) = addresses.filter(|it| !it.is_empty()) {
+            self.leader_link.note_addresses(id, addresses);
+        }
         let view = self.member.node.reads().view();
         if view.members().iter().any(|(known, _)| known.0 == id) {
             self.probes.set_active(id);
@@ -261,7 +267,7 @@ impl Prober {
         for (id, record) in listed() {
             let known = links.get(&id.0);
             if known.is_none_or(|link| link.urls != record.peer_urls) {
-                let client = DutiesClient::new(self.leader_link.connection(&record.peer_urls));
+                let client = self.leader_link.to(id.0, &record.peer_urls);
                 let urls = record.peer_urls.clone();
                 links.insert(
                     id.0,
@@ -294,7 +300,8 @@ impl Prober {
             digest_at: applied.map(|mark| mark.index),
             take_backups: self.backup_duty.is_assigned_to(id),
         };
-        let request = self.leader_link.request(id, message);
+        let mut request = self.leader_link.request(id, message);
+        announce::write(&self.member.config.listen_peer_urls, request.metadata_mut());
         let begun = Instant::now();
         let applied = applied.map_or(0, |mark| mark.index + 1);
         let probing = async {

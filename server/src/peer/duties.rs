@@ -18,7 +18,7 @@ impl DutiesService {
     fn open<T>(&self, request: Request<T>) -> Result<T, Status> {
         let caller = Caller::read(request.metadata())?;
         self.0.member.node.endpoint().admit(&caller)?;
-        self.0.prober.mark_active(caller.from);
+        self.0.prober.note_call(caller.from, &request);
         Ok(request.into_inner())
     }
 

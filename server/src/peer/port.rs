@@ -5,7 +5,7 @@ use crate::{member::Member, services::Services};
 use axum::{BoxError, Router, body::Body};
 use bytes::Bytes;
 use http::{Request, Response};
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 use sternpost_autojoin::{JoinService, PeerRoutes, Supervisor};
 use sternpost_metrics::RemoteEnd;
 use sternpost_proto::internal::duties_server::DutiesServer;
@@ -43,8 +43,8 @@ impl PeerServices {
         }
     }
 
-    /// Handles a request.
-    pub async fn answer<B>(&self, request: Request<B>) -> Response<Body>
+    /// Handles a request from the address `source`.
+    pub async fn answer<B>(&self, request: Request<B>, source: Option<SocketAddr>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
@@ -71,7 +71,10 @@ impl PeerServices {
             .metrics
             .traffic
             .of(RemoteEnd::Incoming(caller.unwrap_or(0)));
-        let request = request.map(|body| CountedBody::call(body, bytes.clone()));
+        let mut request = request.map(|body| CountedBody::call(body, bytes.clone()));
+        if let Some(source) = source {
+            request.extensions_mut().insert(source);
+        }
         let Ok(answer) = self.router.clone().call(request).await;
         answer.map(|body| Body::new(CountedBody::answer(body, bytes)))
     }

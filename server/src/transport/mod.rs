@@ -150,7 +150,9 @@ pub struct PeerListeners {
 
 impl PeerListeners {
     /// Prepares to serve connections on `runtime`. Listeners are added with `listen`.
-    pub fn on(runtime: &Handle, limits: Limits) -> Self {
+    pub fn on(runtime: &Handle, mut limits: Limits) -> Self {
+        // As in etcd, `--max-concurrent-streams` and `--grpc-keepalive-*` apply only to clients.
+        (limits.streams_max, limits.keepalive_interval) = (u32::MAX, None);
         let stopping = CancellationToken::new();
         Self {
             acceptors: Vec::new(),

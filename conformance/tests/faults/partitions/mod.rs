@@ -71,9 +71,10 @@ fn is_equal(partition: &Partition) -> bool {
 }
 
 /// The time after the cut from which the signals must be final. etcd's leader takes up to two
-/// election timeouts to step down, and its followers then take up to two to campaign.
+/// election timeouts to step down, and its followers then take up to two to campaign. Sternpost
+/// takes one and a half for each step.
 fn settling_time(kind: Kind) -> Duration {
-    ELECTION * if kind == Kind::Etcd { 5 } else { 3 }
+    ELECTION * if kind == Kind::Etcd { 5 } else { 4 }
 }
 
 /// Partitions a new cluster, and returns the signals of each member, beginning with the leader. The

@@ -34,7 +34,8 @@ pub(crate) const VERSION: &str = "x-server-version";
 
 /// etcd closes a connection after five seconds without a request.
 const IDLE_MAX: Duration = Duration::from_secs(3);
-const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// It includes the TLS handshake, and ends before a probe does, so that the next URL is tried.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum size of a response other than a stream.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout};
 
 /// The header in which a Sternpost member names its [`Stage`].
 pub(crate) const STAGE: &str = "x-sternpost-mode";
-/// A member that takes longer to answer counts as inactive.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that takes longer to answer counts as inactive, as in etcd.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each supported minor version of etcd 3, with the first patch release that checks the permissions
 /// of a transaction as Sternpost does.
 const SUPPORTED: [(u64, u64); 3] = [(5, 30), (6, 11), (7, 0)];

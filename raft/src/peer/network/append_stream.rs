@@ -6,25 +6,20 @@ use crate::{
     peer::{
         codec::Convert as _,
         lag::Lag,
-        transport::{Incoming, PeerError},
+        transport::{Call, Incoming, PeerError},
         unanswered::Unanswered,
     },
-    types::TypeConfig,
+    types::{DATA_SILENCE, TypeConfig},
 };
 use futures_util::{Stream, StreamExt as _, stream};
 use openraft::{
     AnyError, OptionalSend,
     errors::NetworkError,
-    network::RPCTypes,
     raft::{AppendEntriesRequest, AppendResult},
 };
 use std::{pin::Pin, time::Duration};
 use sternpost_proto::internal as pb;
 use sternpost_storage::failpoint;
-
-/// How long a peer may leave entries unanswered. A slow disk may take seconds to sync them. A
-/// broken connection is noticed much earlier, by its keepalive.
-const UNANSWERED_MAX: Duration = Duration::from_secs(10);
 
 /// How often a silent stream is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,9 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a stream is ended again for the same lag. While a member receives a snapshot,
 /// openraft opens a new stream to it for every commit.
 const LAG_RETRY_AFTER: Duration = Duration::from_millis(25);
-
-/// How long a peer may take to open a stream.
-const OPENING_MAX: Duration = Duration::from_secs(1);
 
 pub(super) type Answers<'a> =
     Pin<Box<dyn Stream<Item = Result<AppendResult<TypeConfig>, Failure>> + Send + 'a>>;
@@ -48,6 +40,11 @@ impl Peer {
         let unanswered = Unanswered::default();
         let sent = unanswered.clone();
         let mut takeover = Some(self.peers.takeover.clone());
+        // Each message of a leader that has stepped down would keep the member from voting.
+        let candidacy = self.peers.candidacy.clone();
+        let input = input.take_while(move |request| {
+            std::future::ready(!candidacy.has_stepped_down(request.vote.leader_id.term))
+        });
         let requests = input.map(move |request| {
             let answer_may_wait = sent.note(&request);
             failpoint!("raftBeforeLeaderSend");
@@ -61,14 +58,13 @@ impl Peer {
             message
         });
         let call = self.channel.append(Box::pin(requests));
-        let incoming = self
-            .within(OPENING_MAX, RPCTypes::AppendEntries, call)
-            .await?;
+        let mut lag = Lag::new(self.peers.lag.clone());
+        let incoming = self.outcome(opened(call, &unanswered, &mut lag).await)?;
         let answers = AppendResponses {
             peer: self,
             incoming,
             unanswered,
-            lag: Lag::new(self.peers.lag.clone()),
+            lag,
         };
         Ok(Box::pin(stream::unfold(
             Some(answers),
@@ -101,6 +97,25 @@ impl Peer {
     }
 }
 
+/// Waits until the peer accepts a stream. A waiting stream blocks the purge of the log, so it ends
+/// early if the peer lags too far, or if there is no connection yet, which loses nothing.
+async fn opened<T>(
+    mut call: Call<'_, T>,
+    sent: &Unanswered,
+    lag: &mut Lag,
+) -> Result<T, PeerError> {
+    let begun = tokio::time::Instant::now();
+    loop {
+        if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut call).await {
+            return result;
+        }
+        if sent.needs().is_none_or(|next| lag.is_too_long(next)) || begun.elapsed() >= DATA_SILENCE
+        {
+            return Err(PeerError::TimedOut);
+        }
+    }
+}
+
 /// The answers of one append stream.
 struct AppendResponses<'s> {
     peer: &'s Peer,
@@ -120,7 +135,7 @@ impl AppendResponses<'_> {
             }
             let answer = match tokio::time::timeout(POLL_INTERVAL, self.incoming.next()).await {
                 Ok(answer) => answer?,
-                Err(_elapsed) if waited >= UNANSWERED_MAX => Err(PeerError::TimedOut),
+                Err(_elapsed) if waited >= DATA_SILENCE => Err(PeerError::TimedOut),
                 Err(_elapsed) => {
                     // Only count the waiting time while requests are outstanding.
                     waited = match self.unanswered.is_empty() {

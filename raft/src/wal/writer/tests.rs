@@ -160,7 +160,7 @@ fn nothing_is_written_inline_while_a_spare_segment_is_due() {
 }
 
 #[test]
-fn a_slow_sync_marks_the_disk_as_slow_for_a_limited_time() {
+fn a_slow_sync_marks_the_disk_as_slow_until_a_later_one_is_quick() {
     let log = TestLog::new();
     log.disk.state().sync_latency = SLOW_SYNC + Duration::from_millis(1);
     log.append(1, 10);
@@ -168,7 +168,12 @@ fn a_slow_sync_marks_the_disk_as_slow_for_a_limited_time() {
     let mut writer = log.writer();
     let slow = writer.slow.expect("the sync was slow");
     writer.slow = Some(slow - 2 * SLOW_FOR);
-    assert!(writer.is_quick());
+    assert!(!writer.is_quick(), "an idle disk is as slow as before");
+    drop(writer);
+    log.disk.state().sync_latency = Duration::ZERO;
+    log.append(1, 10);
+    assert!(log.wal.turn());
+    assert!(log.writer().is_quick());
 }
 
 #[test]

@@ -1,0 +1,135 @@
+//! Finds the address at which a member answers.
+//!
+//! A peer URL may lead nowhere, or to another server: DNS is down or stale, or `member update` came
+//! before the move. So the address that answered last and the one from which the member calls are
+//! dialled too. A connection is used only after the server has identified itself as that member.
+
+use super::{REDIAL_INTERVAL, http2::Http2};
+use crate::{
+    peer::{
+        caller::Caller,
+        dial::{Dial, NEXT_URL_DELAY},
+    },
+    types::Timing,
+};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+use tonic::Status;
+
+/// Connects to one member.
+pub(super) struct Locator {
+    pub(super) caller: Caller,
+    dial: Arc<dyn Dial>,
+    timing: Timing,
+    known: Mutex<Addresses>,
+    /// Notified when the member calls from another address than before.
+    moved: Notify,
+}
+
+#[derive(Clone, Default)]
+struct Addresses {
+    urls: Vec<String>,
+    announced: Vec<SocketAddr>,
+    answered: Option<Target>,
+}
+
+/// A URL, and the address to dial for it if one is known.
+type Target = (String, Option<SocketAddr>);
+
+impl Locator {
+    pub(super) fn new(caller: Caller, dial: Arc<dyn Dial>, timing: Timing) -> Self {
+        Self {
+            caller,
+            dial,
+            timing,
+            known: Mutex::default(),
+            moved: Notify::new(),
+        }
+    }
+
+    pub(super) fn set_urls(&self, urls: Vec<String>) {
+        self.known.lock().urls = urls;
+    }
+
+    pub(super) fn set_announced(&self, addresses: Vec<SocketAddr>) {
+        let mut known = self.known.lock();
+        if !known.announced.is_empty() && known.announced != addresses {
+            self.moved.notify_one();
+        }
+        known.announced = addresses;
+    }
+
+    /// Ends when a request that is sent now counts as lost. That is sooner if the member has moved,
+    /// because a host that has gone closes no connection.
+    pub(super) async fn given_up(&self) {
+        let moved = async { tokio::join!(self.moved.notified(), sleep(self.timing.lease())) };
+        let _ = tokio::time::timeout(self.timing.member_lost(), moved).await;
+    }
+
+    /// Dials one target after the other without waiting for the earlier ones, until one answers or
+    /// all have failed. The error is that of the first target.
+    pub(super) async fn connect(&self) -> Result<Http2, Status> {
+        let deadline = Instant::now() + self.timing.request();
+        let mut due: BTreeMap<Target, Instant> = BTreeMap::new();
+        let mut attempts = FuturesUnordered::new();
+        let mut failure = Status::unavailable("no connection in time");
+        while Instant::now() < deadline {
+            // Names may be resolved, and the member may call, while other attempts hang.
+            let (targets, now) = (self.targets(), Instant::now());
+            let next = targets.iter().min_by_key(|it| due.get(*it));
+            if attempts.is_empty() && next.is_none_or(|it| due.contains_key(it)) {
+                break;
+            }
+            if let Some(target) = next.filter(|it| due.get(*it) <= Some(&now)).cloned() {
+                due.insert(target.clone(), now + self.timing.dial_again());
+                let is_first = target == targets[0];
+                attempts.push(async move { (self.attempt(&target).await, target, is_first) });
+            }
+            match tokio::time::timeout(NEXT_URL_DELAY, attempts.next()).await {
+                Ok(Some((Ok(connection), ..))) => return Ok(connection),
+                Ok(Some((Err(error), target, is_first))) => {
+                    due.insert(target, Instant::now() + 2 * REDIAL_INTERVAL);
+                    if is_first {
+                        failure = error;
+                    }
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+        Err(failure)
+    }
+
+    /// The targets in the order of preference. One may be listed twice.
+    fn targets(&self) -> Vec<Target> {
+        let known = self.known.lock().clone();
+        let mut targets = Vec::new();
+        for url in &known.urls {
+            let resolved = self.dial.addresses(url);
+            targets.extend(resolved.is_empty().then(|| (url.clone(), None)));
+            targets.extend(resolved.into_iter().map(|it| (url.clone(), Some(it))));
+        }
+        for address in known.announced {
+            if !targets.iter().any(|(_, it)| *it == Some(address)) {
+                targets.extend(known.urls.iter().map(|url| (url.clone(), Some(address))));
+            }
+        }
+        targets.extend(known.answered);
+        targets
+    }
+
+    async fn attempt(&self, (url, address): &Target) -> Result<Http2, Status> {
+        let dialled = self.dial.dial_at(url, *address).await;
+        let (socket, reached) = dialled.map_err(|it| Status::unavailable(it.to_string()))?;
+        let connection = Http2::start(socket).await?;
+        if self.caller.to != 0 {
+            connection.identify(self.caller).await?;
+        }
+        self.known.lock().answered = Some((url.clone(), reached));
+        Ok(connection)
+    }
+}

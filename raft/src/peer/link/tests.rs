@@ -1,0 +1,148 @@
+use super::*;
+use crate::peer::{Connection, Dialled, GrpcTransport, PeerError, Transport as _};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::{collections::BTreeMap, convert::Infallible, io};
+use sternpost_proto::internal as pb;
+use tonic::server::Grpc;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MEMBER: u64 = 2;
+
+/// Hosts by their port, each with its member's ID and its delay. A URL is a port, or a name that
+/// never resolves. A missing host is silent.
+#[derive(Clone, Default)]
+struct Hosts {
+    running: Arc<Mutex<BTreeMap<u16, (u64, Duration)>>>,
+    dials: Arc<Mutex<usize>>,
+}
+
+impl Hosts {
+    fn with(running: &[(u16, (u64, Duration))]) -> (Self, GrpcTransport) {
+        let hosts = Self::default();
+        hosts.running.lock().extend(running.iter().copied());
+        (hosts.clone(), GrpcTransport::new(Arc::new(hosts), SECOND))
+    }
+
+    /// Answers with the port in place of a term.
+    async fn members(self, port: u16) -> Result<tonic::Response<pb::MembersResponse>, Status> {
+        let Some((id, delay)) = self.running.lock().get(&port).copied() else {
+            return std::future::pending().await;
+        };
+        sleep(delay).await;
+        let answer = pb::MembersResponse {
+            term: port.into(),
+            ..Default::default()
+        };
+        let refusal = || Status::failed_precondition("another member");
+        (id == MEMBER).then(|| answer.into()).ok_or_else(refusal)
+    }
+}
+
+impl Dial for Hosts {
+    fn dial<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        unreachable!("connections to members use `dial_at`")
+    }
+
+    fn addresses(&self, url: &str) -> Vec<SocketAddr> {
+        url.parse().map(address).into_iter().collect()
+    }
+
+    fn dial_at<'a>(
+        &'a self,
+        _: &'a str,
+        at: Option<SocketAddr>,
+    ) -> BoxFuture<'a, io::Result<Dialled>> {
+        *self.dials.lock() += 1;
+        let Some(port) = at.map(|it| it.port()) else {
+            return Box::pin(std::future::pending());
+        };
+        let hosts = self.clone();
+        let members = move |_: tonic::Request<pb::MembersRequest>| hosts.clone().members(port);
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let members = tower::service_fn(members.clone());
+            let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
+            async move { Ok::<_, Infallible>(grpc.unary(members, request).await) }
+        });
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        tokio::spawn(server.serve_connection(TokioIo::new(far), service));
+        Box::pin(async move { Ok((Box::new(near) as Box<dyn Connection>, at)) })
+    }
+}
+
+fn address(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+fn caller() -> Caller {
+    Caller::new(7, 1, MEMBER)
+}
+
+/// The port that answers a call on a new channel.
+async fn call(
+    transport: &GrpcTransport,
+    urls: &[&str],
+    purpose: Purpose,
+) -> Result<u64, PeerError> {
+    let urls = urls.iter().map(|url| (*url).to_owned()).collect();
+    let caller = caller();
+    let channel = transport.channel(Route {
+        caller,
+        urls,
+        purpose,
+    });
+    Ok(channel.members(pb::MembersRequest {}).await?.term)
+}
+
+/// A member on port 1, with standing connections.
+async fn standing() -> (Hosts, GrpcTransport) {
+    let (hosts, transport) = Hosts::with(&[(1, (MEMBER, Duration::ZERO))]);
+    tokio::spawn(transport.keep(caller(), &["1".into()]));
+    transport.note_addresses(caller(), vec![address(1)]);
+    sleep(SECOND).await;
+    (hosts, transport)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_member_is_found_behind_silent_and_wrong_servers() {
+    let (_, transport) = Hosts::with(&[(1, (9, Duration::ZERO)), (3, (MEMBER, 3 * SECOND))]);
+    let reached = call(&transport, &["1", "2", "name", "3"], Purpose::Control);
+    assert_eq!(reached.await, Ok(3));
+    let refused = call(&transport, &["1"], Purpose::Control).await;
+    assert_eq!(refused, Err(PeerError::Refused("another member".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_dials_nothing_even_after_a_slow_spell() {
+    let (hosts, transport) = standing().await;
+    let dials = *hosts.dials.lock();
+    hosts.running.lock().insert(1, (MEMBER, 4 * SECOND));
+    for purpose in [Purpose::Control, Purpose::Replication, Purpose::Proposals] {
+        assert_eq!(call(&transport, &["1"], purpose).await, Ok(1));
+    }
+    assert_eq!(*hosts.dials.lock(), dials);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_address_is_used_until_a_new_url_answers() {
+    let (hosts, transport) = standing().await;
+    transport.note_addresses(caller(), Vec::new());
+    assert_eq!(call(&transport, &["2"], Purpose::Snapshot).await, Ok(1));
+    hosts.running.lock().insert(2, (MEMBER, Duration::ZERO));
+    assert_eq!(call(&transport, &["2"], Purpose::Snapshot).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_to_a_vanished_host_end_and_the_member_is_reached_where_it_calls_from() {
+    for (calls_at_once, limit) in [(true, 2 * SECOND), (false, 6 * SECOND)] {
+        let (hosts, transport) = standing().await;
+        *hosts.running.lock() = [(2, (MEMBER, Duration::ZERO))].into();
+        if calls_at_once {
+            transport.note_addresses(caller(), vec![address(2)]);
+        }
+        let lost = tokio::time::timeout(limit, call(&transport, &["1"], Purpose::Replication));
+        lost.await.unwrap().unwrap_err();
+        transport.note_addresses(caller(), vec![address(2)]);
+        assert_eq!(call(&transport, &["1"], Purpose::Replication).await, Ok(2));
+    }
+}
