@@ -69,6 +69,7 @@ command -v clang++ >/dev/null || optional+=(clang)
 if [ "${1:-}" = test ]; then
   command -v valgrind >/dev/null || optional+=(valgrind)
   command -v mkfs.ext4 >/dev/null || optional+=(e2fsprogs)
+  command -v mkfs.btrfs >/dev/null || optional+=(btrfs-progs)
 fi
 if [ ${#optional[@]} -gt 0 ] && may_install; then
   install --no-install-recommends "${optional[@]}" 2>/dev/null ||

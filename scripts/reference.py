@@ -116,6 +116,8 @@ CONDITIONS = {
     "slow-disk": "The latest syncs of the log take more than {SYNC_MICROS_MAX:ms} on average.",
     "slow-network": "A round trip to a member takes longer than the heartbeat interval.",
     "slow-watchers": "Watchers don't keep up with their events.",
+    "small-volume": "The volume of the store is smaller than twice the quota plus "
+    "{WORKING_BYTES:MiB}.",
     "switch-flags": "Sternpost refuses a flag on etcd's command line. Ignored flags are notes.",
     "switch-hashes": "The voters' HashKV differs, or could not be compared.",
     "switch-patch-release": "A member's etcd is older than the tested patch releases.",

@@ -77,6 +77,7 @@ persistence:
   enabled: true
   storageClass: ""
   accessModes: [ReadWriteOnce]
+  # At least twice the quota (2Gi by default) plus 512Mi.
   size: 8Gi
   selector: {}
   annotations: {}

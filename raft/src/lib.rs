@@ -16,8 +16,8 @@
 //! 4. `housekeeping` flushes the store later, and then purges the entries from the log.
 //!
 //! Each module imports only from modules that come earlier in this list: `types`, `status`,
-//! `proposals`, `wal`, `state`, `apply`, `housekeeping`, `transfer`, `peer`, `consensus`, `node`,
-//! `testing`.
+//! `proposals`, `wal`, `space`, `state`, `apply`, `housekeeping`, `transfer`, `peer`, `consensus`,
+//! `node`, `testing`.
 
 mod apply;
 mod consensus;
@@ -25,6 +25,7 @@ mod housekeeping;
 mod node;
 pub mod peer;
 mod proposals;
+mod space;
 mod state;
 mod status;
 #[cfg(any(test, feature = "testing"))]
@@ -39,7 +40,8 @@ pub use node::{
     InitialCluster, Inspected, LogBuilder, LogReader, NodeOptions, NodeStatus, Prepared, RaftNode,
     Scrubber, inspect, purge_log,
 };
-pub use state::{Admitted, EXHAUSTED, Growth, NoRoom, Space, Stores, is_older_copy};
+pub use space::{Admitted, EXHAUSTED, Growth, NoRoom, Space};
+pub use state::{Stores, is_older_copy};
 pub use types::{
     AppendGuard, Bootstrap, Identity, LeaderPreference, Leadership, MembershipError, Observer,
     OpenError, ProposalGuard, ProposeError, ReadIndexError, TransferDirection, TransferError,

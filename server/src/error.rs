@@ -4,6 +4,8 @@
 //! [`ApiError`]; errors of the crates `raft` and `storage` are converted here. Other modules write
 //! a status text only for errors that aren't in etcd's table, such as protocol errors.
 
+use parking_lot::Mutex;
+use std::time::Instant;
 use sternpost_auth::AuthError;
 use sternpost_inspect::rules::describe;
 use sternpost_proto::sternpostpb::LimitRule;
@@ -127,6 +129,8 @@ errors! {
     LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, the second member must be added as a learner";
     LimitsUnsupported = FailedPrecondition, "etcdserver: limits need feature level 2: upgrade all members, and remove --sternpost-keep-feature-level";
     TooManyRules = InvalidArgument, "etcdserver: the cluster has too many rules: remove some first";
+    // After this text, etcd's Go client repeats even a write, on its next endpoint.
+    UseAnotherMember = Unavailable, "there is no connection available";
     UnexpectedAnswer = Internal, "etcdserver: the answer does not belong to the request";
 }
 
@@ -272,10 +276,18 @@ impl From<ReadError> for ApiError {
     }
 }
 
+static LAST_STORAGE_FAULT: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// When a request last failed because stored data couldn't be read.
+pub fn last_storage_fault() -> Option<Instant> {
+    *LAST_STORAGE_FAULT.lock()
+}
+
 impl From<Fault> for ApiError {
     /// Logs the fault; the client only gets the generic [`ApiError::StorageFault`].
     fn from(fault: Fault) -> Self {
         tracing::error!(error = %fault, "storage: cannot read stored data; the request fails");
+        *LAST_STORAGE_FAULT.lock() = Some(Instant::now());
         Self::StorageFault
     }
 }
@@ -350,6 +362,7 @@ mod tests {
             ApiError::LearnerFirst,
             ApiError::LimitsUnsupported,
             ApiError::TooManyRules,
+            ApiError::UseAnotherMember,
             ApiError::UnexpectedAnswer,
         ];
         for error in ApiError::ALL {

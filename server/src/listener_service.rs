@@ -26,9 +26,17 @@ use http::{
 };
 use http_body::Body;
 use hyper::service::Service;
-use std::{convert::Infallible, sync::Arc, time::SystemTime};
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
 use tonic::Status;
 use tower::ServiceExt as _;
+
+/// A member that sheds its clients closes their connections from this age. A client that has its
+/// address reconnects at once, and would otherwise make a handshake for each call.
+const SHED_CONNECTION_AGE: Duration = Duration::from_millis(250);
 
 /// The HTTP service of a listener. Cheap to clone.
 #[derive(Clone)]
@@ -76,6 +84,7 @@ impl ListenerService {
         ConnectionService {
             service: self.clone(),
             connection,
+            opened: Instant::now(),
         }
     }
 
@@ -163,12 +172,21 @@ fn refused_type<B>(request: &Request<B>) -> Option<Response<ResponseBody>> {
 pub struct ConnectionService {
     service: ListenerService,
     connection: Connection,
+    opened: Instant,
 }
 
 impl ConnectionService {
     /// The memory that the server holds for this connection.
     pub fn account(&self) -> &ConnectionMemory {
         &self.connection.account
+    }
+
+    /// Whether the connection should close after this request, so that a load balancer can choose
+    /// another member.
+    pub fn sheds<B>(&self, request: &Request<B>) -> bool {
+        let calls = self.service.0.calls.as_ref();
+        calls.is_some_and(|it| it.sheds(request.uri().path()))
+            && self.opened.elapsed() >= SHED_CONNECTION_AGE
     }
 
     /// Starts to handle a request.

@@ -85,7 +85,10 @@ impl Services {
             hubs,
             streams: Streams::new(reader.clone()),
             snapshots: Snapshots::new(reader.clone()),
-            writes: WriteAdmission::new(reader.clone(), Quota::new(proposer.clone())),
+            writes: WriteAdmission::new(
+                reader.clone(),
+                Quota::new(proposer.clone(), prober.clone()),
+            ),
             passwords: Passwords::new(&member.config),
             leases: Arc::new(Leases::new(reader.clone(), proposer.clone(), link)),
             membership: Arc::new(membership),
@@ -125,6 +128,7 @@ impl Services {
         self.spawn(async move { all.member.record_history().await });
         self.spawn(cluster::follow(self.prober.clone()));
         self.spawn(cluster::probe(self.prober.clone()));
+        self.spawn(cluster::shed(self.prober.clone()));
         self.spawn(scrub::run(self.reader.clone()));
         self.spawn(cluster::compare(self.consistency.clone()));
         self.spawn(cluster::promote(self.membership.clone()));

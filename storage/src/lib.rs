@@ -64,4 +64,4 @@ pub use read::{
 pub use schema::meta::TakeoverTerms;
 pub use snapshot::{Checkpoint, SnapshotFile, StoreSummary};
 pub use state_machine::{AppliedBatch, Flusher, ReplacedStore, StateMachine};
-pub use volume::{Reserve, free_bytes};
+pub use volume::{Reserve, free_bytes, total_bytes};

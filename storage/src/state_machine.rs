@@ -22,6 +22,7 @@ use crate::{
     read::{PublishedState, ReadHandle, ReadView, StateDigest},
     schema::{Family, meta},
     snapshot::{Checkpoint, StoreSummary},
+    volume::Reserve,
 };
 use bytes::Bytes;
 use std::sync::{Arc, atomic::AtomicU64};
@@ -385,8 +386,8 @@ impl Flusher {
         result
     }
 
-    /// Measures the files and their volume. `None` if there are none, or the free space is unknown.
-    pub fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
+    /// Measures the files and their volume. `None` if there are none.
+    pub fn disk_use(&self) -> Result<Option<(DiskUse, Reserve)>, Fault> {
         self.shared.backend().disk_use()
     }
 

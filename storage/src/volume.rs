@@ -1,6 +1,6 @@
 //! Measures the file system of a store, and keeps some of its space in reserve.
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate, statfs, statvfs};
 use std::{
     fs::{self, File},
     io,
@@ -16,19 +16,21 @@ static IS_ROOT: LazyLock<bool> = LazyLock::new(|| {
     rustix::process::geteuid().is_root() && users.split_whitespace().eq(["0", "0", "4294967295"])
 });
 
-/// The space that this process can still use on the file system that holds `dir`.
+/// The type of ext2, ext3 and ext4. Elsewhere, as in btrfs, root can't use all blocks that are free.
+const EXT_MAGIC: rustix::fs::FsWord = 0xEF53;
+/// Stands for the free space of a file system without a limit. Sums of it don't overflow.
+pub(crate) const UNLIMITED_BYTES: u64 = 1 << 60;
+
+/// The space that this process can still use on the file system that holds `dir`, if it has a size.
 pub fn free_bytes(dir: &Path) -> Option<u64> {
-    let stat = statvfs(dir).ok()?;
-    let blocks = if *IS_ROOT {
-        stat.f_bfree
-    } else {
-        stat.f_bavail
-    };
-    Some(blocks.saturating_mul(stat.f_frsize))
+    let stat = statvfs(dir).ok().filter(|it| it.f_blocks > 0)?;
+    let has_all = *IS_ROOT && statfs(dir).is_ok_and(|it| it.f_type == EXT_MAGIC);
+    let blocks = if has_all { stat.f_bfree } else { stat.f_bavail };
+    Some(blocks.saturating_mul(stat.f_frsize).min(UNLIMITED_BYTES))
 }
 
 /// The size of the file system that holds `dir`. Some report 0, which means unknown.
-pub(crate) fn total_bytes(dir: &Path) -> Option<u64> {
+pub fn total_bytes(dir: &Path) -> Option<u64> {
     let stat = statvfs(dir).ok()?;
     Some(stat.f_blocks.saturating_mul(stat.f_frsize)).filter(|bytes| *bytes > 0)
 }
@@ -88,8 +90,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_existing_directory_has_free_space() {
+    fn only_a_file_system_with_a_size_has_free_space() {
         assert!(free_bytes(Path::new("/")).is_some());
+        assert_eq!(free_bytes(Path::new("/proc")), None);
         assert_eq!(free_bytes(Path::new("/no/such")), None);
     }
 

@@ -3,8 +3,11 @@
 //!
 //! The tests need root to mount volumes. Without root they are skipped.
 
+use bytes::Bytes;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
+use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::ledger::full_disk::{RESUME_LIMIT, wait_until_writable};
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{check, load};
@@ -115,7 +118,7 @@ async fn a_member_starts_on_a_full_volume_and_resumes_with_little_space() {
             refused.message(),
             "etcdserver: mvcc: database space exceeded"
         );
-        space.fill_except(8 * MIB);
+        space.fill_except(12 * MIB);
         let accepted = || async { put(&mut client.clone(), 0).await.ok() };
         wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
         space.release();
@@ -161,6 +164,74 @@ async fn blob_files_are_rewritten_with_less_space_than_they_keep() {
     assert_eq!(count(&mut client).await, 121);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_without_a_size_accepts_puts_and_drops_garbage() {
+    let Some(space) = ok_or_skip(Space::without_size()) else {
+        return;
+    };
+    let target = Plan::new(Kind::Sternpost)
+        .data_dir(&space.path().join("data"))
+        .start();
+    let mut client = target.client().await;
+    for key in 0..150 {
+        put_random(&mut client, key).await;
+    }
+    delete_from(&mut client, 1).await;
+    let store = target.data_dir().join("member/state");
+    let is_small = || (usage::disk_mib(&store) < 40.0).then_some(());
+    wait::until("the garbage is dropped", RETRY_LIMIT, is_small);
+}
+
+/// btrfs counts blocks as free that not even root can use.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn root_does_not_fill_btrfs() {
+    let Some(space) = ok_or_skip(Space::btrfs(256 * MIB)) else {
+        return;
+    };
+    let target = Plan::new(Kind::Sternpost)
+        .data_dir(&space.path().join("data"))
+        .start();
+    let mut client = target.client().await;
+    fill_with_puts(&mut client).await;
+    assert!(!target.log_text().contains("IO error: No space left"));
+    delete_from(&mut client, 0).await;
+    let accepted = || async { put(&mut client.clone(), 0).await.ok() };
+    wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
+}
+
+/// The rewrite fails after ten seconds. A rest in proportion to that would exceed `RETRY_LIMIT`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_rewrite_does_not_rest_while_puts_wait() {
+    let Some(space) = ok_or_skip(Space::create(LOG_SPACE)) else {
+        return;
+    };
+    let faults = Faults::new();
+    let mut cluster = cluster::Plan::new(Kind::Sternpost, 1)
+        .environment(faults.environment())
+        .prepare();
+    cluster.place_data(0, space.path());
+    cluster.start(0);
+    let mut client = cluster.client(0);
+    fill_with_puts(&mut client).await;
+    faults.arm(Fault::Slow(Duration::from_secs(10)), ".blob");
+    delete_from(&mut client, 128).await;
+    faults.wait_hits(1).await;
+    faults.arm(Fault::Write(libc::ENOSPC), ".sst");
+    let has_failed = || {
+        cluster
+            .member(0)
+            .log_text()
+            .contains("dropping garbage failed")
+            .then_some(())
+    };
+    wait::until("the rewrite fails", RETRY_LIMIT, has_failed);
+    faults.disarm();
+    let accepted = || async { put_all(&mut client.clone(), (0..2).map(random)).await.ok() };
+    for _ in 0..12 {
+        wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
+    }
+}
+
 /// A short request can write far more than the volume holds: by copying values, or by revoking a lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_short_request_fills_the_volume() {
@@ -171,17 +242,17 @@ async fn no_short_request_fills_the_volume() {
         .data_dir(&space.path().join("data"))
         .start();
     let mut client = target.client().await;
-    for key in 0..90 {
+    for key in 0..80 {
         put_random(&mut client, key).await;
     }
-    let copies = (0..90).map(|key| pb::PutRequest {
+    let copies = (0..80).map(|key| pb::PutRequest {
         key: vec![key].into(),
         ignore_value: true,
         ..Default::default()
     });
     let refused = put_all(&mut client, copies)
         .await
-        .expect_err("45 MiB don't fit twice");
+        .expect_err("40 MiB don't fit twice");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
 
     let lease = pb::LeaseGrantRequest { ttl: 1000, id: 1 };
@@ -222,7 +293,7 @@ async fn no_short_request_fills_the_volume() {
     compacted.expect("it is answered");
     let accepted = || async { put(&mut client.clone(), 0).await.ok() };
     wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
-    assert_eq!(count(&mut client).await, 90);
+    assert_eq!(count(&mut client).await, 80);
     assert!(!target.log_text().contains("IO error: No space left"));
 }
 
@@ -333,19 +404,56 @@ async fn put_all(
     client.kv.txn(txn).await.map(drop)
 }
 
-/// Puts 512 KiB that can't be compressed. Returns the revision.
-async fn put_random(client: &mut Client, key: u8) -> i64 {
+/// Puts until that is refused. Every other key is above 127.
+async fn fill_with_puts(client: &mut Client) {
+    for key in (0..=255).cycle().take(1000).map(u8::reverse_bits) {
+        let put = client.kv.put(random(key)).await;
+        if put.is_err_and(|status| status.code() == Code::ResourceExhausted) {
+            return;
+        }
+    }
+    panic!("puts are never refused");
+}
+
+/// Deletes this key and all later ones, and compacts.
+async fn delete_from(client: &mut Client, key: u8) {
+    let request = pb::DeleteRangeRequest {
+        key: vec![key].into(),
+        range_end: "\0".into(),
+        prev_kv: false,
+    };
+    let deleted = client
+        .kv
+        .delete_range(request)
+        .await
+        .expect("deletions go on");
+    let revision = deleted.into_inner().header.expect("it has one").revision;
+    let request = pb::CompactionRequest {
+        revision,
+        physical: false,
+    };
+    client.kv.compact(request).await.expect("it is answered");
+}
+
+/// A put of 512 KiB that can't be compressed.
+fn random(key: u8) -> pb::PutRequest {
+    // Large values are compressed one by one, so they may be equal.
+    static VALUE: OnceLock<Bytes> = OnceLock::new();
     let content = Content {
         kind: content::Kind::Random,
         bytes: 512 << 10,
         seed: SEED,
     };
-    let request = pb::PutRequest {
+    pb::PutRequest {
         key: vec![key].into(),
-        value: content.value(key.into()).into(),
+        value: VALUE.get_or_init(|| content.value(0).into()).clone(),
         ..Default::default()
-    };
-    let reply = client.kv.put(request).await.expect("writes go on");
+    }
+}
+
+/// Returns the revision.
+async fn put_random(client: &mut Client, key: u8) -> i64 {
+    let reply = client.kv.put(random(key)).await.expect("writes go on");
     reply.into_inner().header.expect("it has one").revision
 }
 

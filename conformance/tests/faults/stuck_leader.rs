@@ -46,7 +46,7 @@ trait FillableDisk {
 }
 
 impl FillableDisk for Space {
-    // The member is still ready, since it serves reads and deletions from its reserve.
+    // The member stays ready while its reserve lasts.
     const REPORT: (&[&str], &str, &str) =
         (&["/health"], "space left on device", "puts are refused");
 
@@ -64,7 +64,7 @@ impl FillableDisk for Space {
 impl FillableDisk for Faults {
     const REPORT: (&[&str], &str, &str) = (
         &["/readyz", "/health"],
-        "No space left on device",
+        "space left on device",
         "disk writes stalled",
     );
 

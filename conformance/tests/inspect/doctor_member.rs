@@ -129,11 +129,12 @@ async fn a_disk_is_slow() {
 
 #[test]
 fn a_disk_is_nearly_full() {
-    match Space::create(400 << 20) {
-        Ok(volume) => finds(
-            "disk-space",
-            &at(&server("").data_dir(&volume.path().join("data")).start()),
-        ),
+    match Space::create(200 << 20) {
+        Ok(volume) => {
+            let target = server("").data_dir(&volume.path().join("data")).start();
+            finds("disk-space", &at(&target));
+            finds("small-volume", &at(&target));
+        }
         Err(why) => sternpost_conformance::skip(&format!("a small disk: {why}")),
     }
 }

@@ -7,9 +7,9 @@
 
 use super::jobs::{Chunk, JobSender};
 use crate::{
-    state::{Position, Positions, SnapshotData, Snapshots, Space},
+    state::{Position, Positions, SnapshotData, Snapshots},
     status::NodeCounters,
-    types::{Data, Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
+    types::{Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
     wal::{Durable, LogStore},
 };
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -33,9 +33,6 @@ const CHUNK_ENTRIES_MAX: usize = 4096;
 /// answered only after the last one is applied, and because the whole write batch is held in
 /// memory.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
-
-/// The maximum while the volume has little room, which is checked only between chunks.
-const CRAMPED_CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// Describes a snapshot at `position`. The store is copied only when the snapshot is sent, and may
 /// be newer by then: the receiver gets at least the state that is reported to openraft here.
@@ -75,45 +72,24 @@ struct Ready {
     bytes: usize,
     /// The memory of the transactions once they are decoded.
     decoded_bytes: usize,
-    /// The disk space that the entries take beyond their size, if the volume has little room.
-    space_bytes: usize,
     has_etcd_change: bool,
 }
 
-/// The space that the proposer has set aside for a command. The worker reports one that is invalid.
-fn space_bytes(data: &Data) -> usize {
-    let command = data.command().ok();
-    let header = command.as_ref().and_then(|it| it.header.as_ref());
-    header.map_or(0, |it| it.space_bytes.min(u32::MAX.into()) as usize)
-}
-
 impl Ready {
-    fn weight(&self) -> usize {
-        self.bytes + self.space_bytes
-    }
-
     /// Waits for a first entry, then adds all entries that are ready. `None` at the end of the
     /// stream.
-    async fn collect<S>(stream: &mut S, space: &Space) -> io::Result<Option<Self>>
+    async fn collect<S>(stream: &mut S) -> io::Result<Option<Self>>
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
     {
         let mut ready = Self::default();
         let mut next = stream.next().await;
-        let is_roomy = space.is_roomy();
-        let bytes_max = match is_roomy {
-            true => CHUNK_BYTES_MAX,
-            false => CRAMPED_CHUNK_BYTES_MAX,
-        };
         while let Some(item) = next {
             let (entry, responder) = item?;
             match &entry.payload {
                 EntryPayload::Normal(data) => {
                     ready.bytes += data.encoded().len();
                     ready.decoded_bytes += decoded_command_bytes(data.encoded(), CHUNK_BYTES_MAX);
-                    if !is_roomy {
-                        ready.space_bytes += space_bytes(data);
-                    }
                 }
                 EntryPayload::EtcdChange(_) => ready.has_etcd_change = true,
                 EntryPayload::Blank | EntryPayload::Membership(_) => {}
@@ -121,7 +97,7 @@ impl Ready {
             ready.entries.push(entry);
             ready.responders.extend(responder);
             if ready.entries.len() >= CHUNK_ENTRIES_MAX
-                || ready.weight() >= bytes_max
+                || ready.bytes >= CHUNK_BYTES_MAX
                 || ready.decoded_bytes >= CHUNK_BYTES_MAX
             {
                 break;
@@ -145,7 +121,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        while let Some(ready) = Ready::collect(&mut stream, &self.snapshots.space).await? {
+        while let Some(ready) = Ready::collect(&mut stream).await? {
             let last = ready.entries.last().expect("a chunk is never empty").log_id;
             self.durable
                 .wait(last.index)
@@ -157,7 +133,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 self.log.sync_committed().await?;
             }
             self.counters.applying().begin();
-            self.snapshots.space.wait_for_entries(ready.weight()).await;
+            self.snapshots.space.wait_for_entries(ready.bytes).await;
             // The worker itself reports the fault that stopped it.
             let stopped = || io::Error::other("the state machine has stopped");
             match self.worker.try_apply_inline(&ready.entries, ready.bytes) {

@@ -1,12 +1,12 @@
 //! Detects stalled disk writes, both to the log and to the store (during apply).
 //!
-//! A write is stalled once it has waited for an election timeout. The exception is a write to the
-//! store on a disk that has free space, which is stalled only after five election timeouts. During
-//! a stall, this member gives up its leadership (`abdication`), the `watchdog` logs a warning, and
-//! the health check fails.
+//! A write is stalled once it has waited for an election timeout, or for five if it goes to a store
+//! with free space. A disk that is always slow gets more time: it delays clients, but serves them.
+//! During a stall, this member gives up its leadership (`abdication`), the `watchdog` logs a warning,
+//! and the health check fails.
 
 use crate::{
-    state::Space,
+    space::Space,
     status::{NodeCounters, Wait},
     wal::LogStore,
 };
@@ -16,6 +16,9 @@ use std::{sync::Arc, time::Duration};
 /// long transaction or a busy storage engine may take one or two election timeouts, and would take
 /// as long on any other member.
 const BUSY_ELECTIONS: u32 = 5;
+
+/// A write to the log may wait for this many syncs in series, if it begins a new segment.
+const SYNCS_PER_WRITE: u32 = 5;
 
 /// After this time, a stalled member refuses further entries, which would only pile up in its
 /// memory.
@@ -60,9 +63,18 @@ impl Disks {
     /// and forth.
     pub(crate) fn may_get_stuck(&self) -> bool {
         let waits = [self.log.writing().waits(), self.counters.applying().waits()];
-        let is_long =
-            |wait: Wait| wait.full.is_some() || wait.since.elapsed() >= self.election_timeout;
+        let is_long = |wait: Wait| wait.full.is_some() || overdue(&wait) >= self.election_timeout;
         waits.into_iter().flatten().any(is_long)
+    }
+
+    /// Whether writes wait for space, or are about to. A full log may wait briefly for a purge.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        let is_full = |wait: Option<Wait>, limit| {
+            wait.is_some_and(|it| it.full.is_some() && overdue(&it) >= limit)
+        };
+        self.space.is_overdrawn()
+            || is_full(self.counters.applying().waits(), Duration::ZERO)
+            || is_full(self.log.writing().waits(), self.election_timeout)
     }
 
     /// Whether the cluster has committed entries that are not durable in this member's log. If so,
@@ -74,8 +86,7 @@ impl Disks {
 
     /// The reason why this member refuses further entries; `None` if it accepts them.
     pub(crate) fn backlog_error(&self) -> Option<String> {
-        let long =
-            |wait: Option<Wait>| wait.filter(|wait| wait.since.elapsed() >= REFUSE_ENTRIES_AFTER);
+        let long = |wait: Option<Wait>| wait.filter(|wait| overdue(wait) >= REFUSE_ENTRIES_AFTER);
         let log = long(self.log.writing().waits());
         let state = long(self.counters.applying().waits()).filter(|_| self.counters.has_backlog());
         let why = |part| move |wait: Wait| self::why(part, &wait);
@@ -84,13 +95,19 @@ impl Disks {
     }
 }
 
+/// The part of a wait that the disk's usual speed doesn't explain.
+fn overdue(wait: &Wait) -> Duration {
+    let explained = SYNCS_PER_WRITE * wait.usual;
+    wait.since.elapsed().saturating_sub(explained)
+}
+
 fn stuck(part: StalledData, wait: Option<Wait>, election_timeout: Duration) -> Option<WriteStall> {
     let wait = wait?;
     let limit = match part {
         StalledData::State if wait.full.is_none() => BUSY_ELECTIONS * election_timeout,
         _ => election_timeout,
     };
-    (wait.since.elapsed() >= limit).then(|| WriteStall {
+    (overdue(&wait) >= limit).then(|| WriteStall {
         part,
         why: why(part, &wait),
     })
@@ -120,6 +137,7 @@ mod tests {
     fn waited(secs: u64, full: Option<&str>) -> Option<Wait> {
         Some(Wait {
             since: Instant::now() - Duration::from_secs(secs),
+            usual: Duration::ZERO,
             full: full.map(str::to_owned),
         })
     }
@@ -138,6 +156,14 @@ mod tests {
         );
         let full = stuck(StalledData::State, waited(1, Some("/data: full")), ELECTION).unwrap();
         assert_eq!(full.why, "no disk space for the state: /data: full");
+    }
+
+    #[test]
+    fn a_disk_whose_syncs_always_take_a_second_is_not_stuck() {
+        let usual = Duration::from_secs(1);
+        let slow = |secs| waited(secs, None).map(|wait| Wait { usual, ..wait });
+        assert_eq!(stuck(StalledData::Log, slow(4), ELECTION), None);
+        assert!(stuck(StalledData::Log, slow(6), ELECTION).is_some());
     }
 
     #[test]

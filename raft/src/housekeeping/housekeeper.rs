@@ -11,10 +11,10 @@ use super::{
     purger::Purger,
     reclaim::{ReclaimRequest, Reclaims},
     retention::flush_entries,
-    volume::{Prospects, Volume},
 };
 use crate::{
     apply::{Feed, HousekeeperSignal, HousekeeperWakeups, JobSender},
+    space::{Reclaiming, Volume},
     state::{Positions, Snapshots},
     status::{FULL_DISK_RETRY, FaultReporter, NodeCounters},
     types::Observer as _,
@@ -114,12 +114,7 @@ impl Housekeeper {
             removed_up_to: -1,
             has_unflushed_deletions: false,
             reclaims: Reclaims::new(&self.housekeeper_signal),
-            volume: Volume::new(
-                self.snapshots.space.clone(),
-                self.flusher.clone(),
-                self.purger.log.clone(),
-                self.snapshots.parent().into(),
-            ),
+            volume: Volume::new(self.snapshots.space.clone(), self.purger.log.clone()),
             housekeeper: self,
         }
     }
@@ -169,14 +164,12 @@ impl HousekeeperLoop {
     }
 
     fn measure_volume(&mut self) -> Result<(), Fault> {
-        let prospects = Prospects {
-            is_busy: self.reclaims.is_busy() || self.compaction.wanted_since.is_some(),
-            is_rewriting: self.reclaims.is_rewriting(),
-            can_drop_garbage: !self.reclaims.garbage.has_failed(),
+        let work = match self.reclaims.state() {
+            Reclaiming::Idle if self.compaction.wanted_since.is_some() => Reclaiming::Preparing,
+            work => work,
         };
-        let has_peers = self.housekeeper.reads.view().members().len() > 1;
         let log_max = self.housekeeper.purger.log_bytes_max();
-        self.volume.measure(log_max, has_peers, prospects)
+        self.volume.measure(log_max, work)
     }
 
     /// Checks once whether to flush and to purge, on the caller's thread.
@@ -194,7 +187,7 @@ impl HousekeeperLoop {
             // The installed state may contain dead rows.
             self.removed_up_to = -1;
             self.reclaims.has_dead_rows = true;
-            self.volume.store_replaced();
+            self.volume.set_unreclaimed(None);
         }
     }
 
@@ -292,7 +285,7 @@ impl HousekeeperLoop {
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
         self.has_unflushed_deletions = false;
-        self.volume.flushed(bytes);
+        self.volume.files_changed(bytes);
         // Flushed files that wait for their merge take space, and so does the larger merge.
         let defers = self.is_compaction_large && !self.volume.is_short();
         if let Err(error) = self.housekeeper.flusher.defer_rewrites(defers) {
@@ -322,7 +315,7 @@ impl HousekeeperLoop {
     /// The time until the next compaction step, if one is pending and its deletions have room.
     fn next_compaction_step(&self) -> Option<Duration> {
         self.compaction.wanted_since?;
-        if self.volume.holds_deletions(self.reclaims.is_rewriting()) {
+        if self.flush_retry.is_some() || self.housekeeper.snapshots.space.starves_rewrite() {
             return None;
         }
         // A step takes only a millisecond on the apply thread, and committed entries have priority.

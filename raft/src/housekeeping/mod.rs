@@ -3,7 +3,6 @@
 //! - `housekeeper`: the thread that flushes the store, purges the log and deletes compacted rows.
 //!   `compaction_pace`: how fast it deletes them.
 //! - `reclaim`: when files are rewritten to free space. `rewrite`: the thread that does it.
-//!   `volume`: measures the free space.
 //! - `purger`: how far the log is purged. `retention`: how much of the log is kept for other
 //!   members.
 //! - `disks`: detects stalled disk writes. `watchdog`: the thread that reports them.
@@ -15,7 +14,6 @@ mod purger;
 mod reclaim;
 mod retention;
 mod rewrite;
-mod volume;
 mod watchdog;
 
 #[cfg(any(test, feature = "testing"))]

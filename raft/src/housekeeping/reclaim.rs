@@ -11,7 +11,10 @@ use super::{
     housekeeper::HousekeeperLoop,
     rewrite::{Rewrites, Waiter},
 };
-use crate::apply::{HousekeeperSignal, OldView};
+use crate::{
+    apply::{HousekeeperSignal, OldView},
+    space::Reclaiming,
+};
 use std::time::{Duration, Instant};
 use sternpost_storage::{Fault, FlushPace, Flusher};
 
@@ -42,7 +45,7 @@ pub(crate) enum ReclaimRequest {
 pub(super) struct Reclaims {
     history: Requested,
     defragmentation: Requested,
-    pub(super) garbage: Rewrites,
+    garbage: Rewrites,
     /// Whether rows were deleted that no rewrite of the history is going to drop.
     pub(super) has_dead_rows: bool,
 }
@@ -105,8 +108,8 @@ impl Requested {
         }
     }
 
-    fn is_busy(&self) -> bool {
-        self.rewrites.is_running() || self.next.as_ref().is_some_and(Next::is_near)
+    fn is_near(&self) -> bool {
+        self.next.as_ref().is_some_and(Next::is_near)
     }
 }
 
@@ -120,18 +123,17 @@ impl Reclaims {
         }
     }
 
-    /// Whether a rewrite is running or about to begin.
-    pub(super) fn is_busy(&self) -> bool {
-        self.history.is_busy()
-            || self.defragmentation.is_busy()
-            || self.garbage.is_running()
-            || self.has_dead_rows
-                && self.history.next.is_none()
-                && !self.history.rewrites.has_failed()
-    }
-
-    pub(super) fn is_rewriting(&self) -> bool {
-        self.history.rewrites.is_running() || self.drops_garbage()
+    pub(super) fn state(&self) -> Reclaiming {
+        let history = &self.history;
+        let is_due = self.has_dead_rows && history.next.is_none() && !history.rewrites.is_failing();
+        match history.rewrites.is_running() || self.drops_garbage() {
+            true => Reclaiming::Rewriting,
+            _ if is_due || history.is_near() || self.defragmentation.is_near() => {
+                Reclaiming::Preparing
+            }
+            _ if self.garbage.is_failing() => Reclaiming::Failing,
+            _ => Reclaiming::Idle,
+        }
     }
 
     /// Whether garbage is being dropped from all families.
@@ -177,8 +179,17 @@ impl HousekeeperLoop {
             garbage,
             has_dead_rows,
         } = &mut self.reclaims;
-        if history.rewrites.poll() | defragmentation.rewrites.poll() | garbage.poll() {
-            self.volume.outdate();
+        let ended = [
+            &mut history.rewrites,
+            &mut defragmentation.rewrites,
+            garbage,
+        ]
+        .map(Rewrites::poll);
+        *has_dead_rows |= ended[0] == Some(false);
+        if ended.contains(&Some(false)) {
+            self.volume.set_unreclaimed(None);
+        } else if ended.contains(&Some(true)) {
+            self.volume.files_changed(0);
         }
         while let Ok(request) = self.housekeeper.reclaim_requests.try_recv() {
             match request {
@@ -186,8 +197,7 @@ impl HousekeeperLoop {
                 ReclaimRequest::Defragmentation(waiter) => defragmentation.queued.push(waiter),
             }
         }
-        let may_begin =
-            !history.rewrites.is_resting() || is_wanted && !history.rewrites.has_failed();
+        let may_begin = history.rewrites.may_begin(is_wanted);
         let compact_revision = self.housekeeper.reads.view().compact_revision();
         history.gather(compact_revision, *has_dead_rows && may_begin);
         defragmentation.gather(compact_revision, false);
@@ -274,20 +284,18 @@ impl HousekeeperLoop {
     }
 
     fn drop_garbage_if_due(&mut self, is_wanted: bool) -> Result<(), Fault> {
-        let garbage = &self.reclaims.garbage;
-        if self.reclaims.drops_garbage() || garbage.has_failed() {
-            return Ok(());
-        }
-        let Some((tolerated_bytes, pace)) =
-            self.volume.garbage_to_drop(is_wanted, garbage.is_resting())
-        else {
+        let Some((tolerated_bytes, pace)) = self.volume.garbage_to_drop(is_wanted) else {
             return Ok(());
         };
+        let is_urgent = pace == FlushPace::Full;
+        if self.reclaims.drops_garbage() || !self.reclaims.garbage.may_begin(is_urgent) {
+            return Ok(());
+        }
         if let Some(full) = self.try_flush(pace)? {
             self.reclaims.garbage.fail(Vec::new(), full);
             return Ok(());
         }
-        self.volume.garbage_dropped();
+        self.volume.set_unreclaimed(Some(0));
         let flusher = self.housekeeper.flusher.clone();
         let rewrite = move || flusher.drop_garbage(tolerated_bytes, pace);
         self.reclaims.garbage.start(Vec::new(), rewrite);

@@ -1,7 +1,7 @@
 //! A rewrite of the store's files. It has its own thread, so that the housekeeper continues to flush
 //! and purge.
 
-use crate::apply::HousekeeperSignal;
+use crate::{apply::HousekeeperSignal, status::FULL_DISK_RETRY};
 use std::{
     sync::mpsc::{Receiver, TryRecvError, sync_channel},
     thread::JoinHandle,
@@ -26,7 +26,8 @@ pub(super) struct Rewrites {
     signal: HousekeeperSignal,
     running: Option<Running>,
     rests_until: Instant,
-    has_failed: bool,
+    /// If the last rewrite has failed, when an urgent one may follow.
+    retry_at: Option<Instant>,
 }
 
 struct Running {
@@ -44,7 +45,7 @@ impl Rewrites {
             signal: signal.clone(),
             running: None,
             rests_until: Instant::now(),
-            has_failed: false,
+            retry_at: None,
         }
     }
 
@@ -52,14 +53,14 @@ impl Rewrites {
         self.running.is_some()
     }
 
-    /// Whether the last rewrite is too recent for an optional one.
-    pub(super) fn is_resting(&self) -> bool {
-        Instant::now() < self.rests_until
+    /// Only an optional rewrite waits for the rest after the last one.
+    pub(super) fn may_begin(&self, is_urgent: bool) -> bool {
+        !self.is_failing() && (is_urgent || Instant::now() >= self.rests_until)
     }
 
-    /// Whether the last rewrite has failed too recently to try again.
-    pub(super) fn has_failed(&self) -> bool {
-        self.has_failed && self.is_resting()
+    /// Whether a rewrite has just failed again. The first failure is retried at once.
+    pub(super) fn is_failing(&self) -> bool {
+        self.retry_at.is_some_and(|at| Instant::now() < at)
     }
 
     /// Starts a rewrite. None may be running.
@@ -96,19 +97,13 @@ impl Rewrites {
         self.end(waiters, Duration::ZERO, &Err(fault));
     }
 
-    /// Answers the callers of a rewrite that has ended. Returns whether one has.
-    pub(super) fn poll(&mut self) -> bool {
-        match self
-            .running
-            .as_ref()
-            .map(|running| running.result.try_recv())
-        {
-            None | Some(Err(TryRecvError::Empty)) => false,
-            Some(result) => {
-                self.join(result.ok());
-                true
-            }
+    /// Answers the callers of a rewrite that has ended. Returns whether it has succeeded.
+    pub(super) fn poll(&mut self) -> Option<bool> {
+        match self.running.as_ref()?.result.try_recv() {
+            Err(TryRecvError::Empty) => return None,
+            result => self.join(result.ok()),
         }
+        Some(self.retry_at.is_none())
     }
 
     /// Waits for the end of a running rewrite, and answers its callers.
@@ -137,7 +132,8 @@ impl Rewrites {
                 tracing::warn!(?took, %error, "{} failed; space was not reclaimed", self.name)
             }
         }
-        self.has_failed = result.is_err();
+        let pause = self.retry_at.map_or(Duration::ZERO, |_| FULL_DISK_RETRY);
+        self.retry_at = result.is_err().then(|| Instant::now() + pause);
         self.rests_until = Instant::now() + (took * REST_FACTOR).max(REST_MIN);
         answer(waiters, result);
     }

@@ -21,6 +21,10 @@ use tokio::sync::watch;
 /// The number of checks per election timeout.
 const CHECKS_PER_ELECTION: u32 = 4;
 
+/// After this many election timeouts of silence, the other members have begun an election. Until
+/// then, a single slow sync must not make this member refuse the calls that require a leader.
+const SILENT_ELECTIONS: u32 = 2;
+
 /// The running watchdog thread.
 pub(crate) struct Watchdog {
     /// Dropping this sender stops the thread.
@@ -90,9 +94,10 @@ impl Watch {
     }
 }
 
-/// Whether the raft thread, which last ran at `then_us`, has been blocked for an election timeout.
+/// Whether the raft thread, which last ran at `then_us`, has been blocked for too long.
 fn is_silent(then_us: u64, now_us: u64, election_timeout: Duration) -> bool {
-    then_us != 0 && u128::from(now_us.saturating_sub(then_us)) >= election_timeout.as_micros()
+    let silence = Duration::from_micros(now_us.saturating_sub(then_us));
+    then_us != 0 && silence >= SILENT_ELECTIONS * election_timeout
 }
 
 #[cfg(test)]
@@ -100,10 +105,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_raft_thread_is_silent_after_an_election_timeout() {
+    fn the_raft_thread_is_silent_after_two_election_timeouts() {
         let election = Duration::from_secs(1);
-        assert!(!is_silent(5, 1_000_004, election));
-        assert!(is_silent(5, 1_000_005, election));
+        assert!(!is_silent(5, 2_000_004, election));
+        assert!(is_silent(5, 2_000_005, election));
         assert!(!is_silent(9, 5, election));
         assert!(
             !is_silent(0, u64::MAX, election),

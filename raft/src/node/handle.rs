@@ -9,7 +9,7 @@ use crate::{
     },
     housekeeping::{ReclaimRequest, Waiter},
     peer::{Endpoint, EndpointParts, PeerService},
-    state::Space,
+    space::Space,
     status::now_us,
     types::{
         Data, Identity, Leadership, MembershipError, ProposalGuard, ProposeError, ReadIndexError,
@@ -239,6 +239,11 @@ impl RaftNode {
     /// only member.
     pub fn stuck(&self) -> Option<String> {
         self.inner.context.disks.stuck().map(|stuck| stuck.why)
+    }
+
+    /// Whether writes to the log or the store wait for disk space, or are about to.
+    pub fn is_out_of_space(&self) -> bool {
+        self.inner.context.disks.is_out_of_space()
     }
 
     /// The replication progress of the other members. Empty if this member is not the leader.

@@ -4,7 +4,7 @@
 use super::transport::{Incoming, PeerError};
 use crate::{
     apply::Raft,
-    state::Space,
+    space::Space,
     status::NodeCounters,
     types::{Data, Leadership},
     wal::{AppendWindow, LogStore, has_space_for},

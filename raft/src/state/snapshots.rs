@@ -6,14 +6,13 @@ use super::{
     log_pins::{LogPin, LogPins},
     position::Position,
     slot::{Sessions, Slot},
-    space::Space,
     stores::{self, Stores},
 };
-use crate::types::Observer;
+use crate::{space::Space, types::Observer};
 use parking_lot::Mutex;
 use std::{
     fmt,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -157,11 +156,6 @@ impl Snapshots {
     pub(crate) fn outgoing(&self) -> PathBuf {
         let number = self.next_send_id.fetch_add(1, Ordering::Relaxed);
         self.stores.outgoing().join(number.to_string())
-    }
-
-    /// The directory that contains all stores.
-    pub(crate) fn parent(&self) -> &Path {
-        self.stores.parent()
     }
 
     /// Closes and removes replaced stores that no reader holds. Also removes the files of transfers

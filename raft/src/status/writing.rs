@@ -1,24 +1,36 @@
 //! Tracks how long a write has been waiting for a disk, and why.
 
 use parking_lot::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A longer write is a hang, however often it happens.
+const USUAL_MAX: Duration = Duration::from_millis(1500);
 
 /// Tracks the writes in progress of one kind (log or apply), as reported by their writers.
 #[derive(Debug, Default)]
-pub(crate) struct WriteTracker(Mutex<Option<Wait>>);
+pub(crate) struct WriteTracker(Mutex<Writes>);
+
+#[derive(Debug, Default)]
+struct Writes {
+    oldest: Option<Wait>,
+    usual: Duration,
+}
 
 /// The oldest write in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Wait {
     pub(crate) since: Instant,
+    /// The duration of the slowest recent write. Each later write lowers it by a quarter.
+    pub(crate) usual: Duration,
     /// The file system error, if the disk is full.
     pub(crate) full: Option<String>,
 }
 
 impl Wait {
-    fn new() -> Self {
+    fn new(usual: Duration) -> Self {
         Self {
             since: Instant::now(),
+            usual,
             full: None,
         }
     }
@@ -27,25 +39,35 @@ impl Wait {
 impl WriteTracker {
     /// Records that a write is pending.
     pub(crate) fn begin(&self) {
-        self.0.lock().get_or_insert_with(Wait::new);
+        let Writes { oldest, usual } = &mut *self.0.lock();
+        oldest.get_or_insert_with(|| Wait::new(*usual));
     }
 
     /// Records that the write has finished. If `more` is true, another write is pending, and its
     /// wait starts now.
     pub(crate) fn done(&self, more: bool) {
-        *self.0.lock() = more.then(Wait::new);
+        let Writes { oldest, usual } = &mut *self.0.lock();
+        if let Some(Wait {
+            since, full: None, ..
+        }) = oldest
+            && let took = since.elapsed()
+            && took <= USUAL_MAX
+        {
+            *usual = took.max(*usual * 3 / 4);
+        }
+        *oldest = more.then(|| Wait::new(*usual));
     }
 
     /// Records that the write waits for disk space.
     pub(crate) fn no_space(&self, text: String) {
-        if let Some(wait) = &mut *self.0.lock() {
+        if let Some(wait) = &mut self.0.lock().oldest {
             wait.full = Some(text);
         }
     }
 
     /// The oldest write in progress, if there is one.
     pub(crate) fn waits(&self) -> Option<Wait> {
-        self.0.lock().clone()
+        self.0.lock().oldest.clone()
     }
 }
 

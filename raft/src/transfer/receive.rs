@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     apply::Raft,
-    state::{Claim, ReceivedSnapshot, Slot, SnapshotData, Snapshots, stores},
+    state::{ReceivedSnapshot, Slot, SnapshotData, Snapshots, stores},
     types::{LogId, StoredMembership, TransferDirection, TypeConfig, Vote, codec, log_id},
     wal::Durable,
 };
@@ -330,7 +330,9 @@ impl SnapshotWriter {
         let dir = self.snapshots.stores.incoming();
         let progress = self.working.progress.clone();
         let incoming = IncomingState::open(dir, self.slot, files, self.working)?;
-        let claim = self.snapshots.space.claim(incoming.missing_bytes())?;
+        self.snapshots
+            .space
+            .check_snapshot(incoming.missing_bytes())?;
         let have = pb::SnapshotHave {
             parts: incoming.parts(),
         };
@@ -339,22 +341,18 @@ impl SnapshotWriter {
         };
         let gone = |_| io::ErrorKind::BrokenPipe;
         progress.blocking_send(have).map_err(gone)?;
-        fill(incoming, &claim, pieces, state)
+        fill(incoming, pieces, state)
     }
 }
 
 fn fill(
     mut incoming: IncomingState,
-    claim: &Claim,
     mut pieces: mpsc::Receiver<Part>,
     state: StoreSummary,
 ) -> io::Result<ReceivedSnapshot> {
     loop {
         match pieces.blocking_recv() {
-            Some(Part::Chunk(chunk)) => {
-                incoming.write(&chunk)?;
-                claim.received(chunk.data.len());
-            }
+            Some(Part::Chunk(chunk)) => incoming.write(&chunk)?,
             Some(Part::End(_)) => return incoming.finish(state),
             Some(Part::Offer(_)) => {
                 return Err(io::Error::other("received a second snapshot offer"));

@@ -5,7 +5,6 @@ use crate::state::{LogPin, Snapshots, stores};
 use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
-    os::unix::fs::symlink,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -30,7 +29,7 @@ const BYTES_PER_SEC: u64 = 96 << 20;
 
 /// The error message for a snapshot that was sent completely but must not be installed.
 const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";
-const FILE_REPLACED: &str = "a file of the snapshot was replaced; sending a newer snapshot next";
+const SPACE_NEEDED: &str = "a rewrite needs the snapshot's space; sending a newer snapshot next";
 
 /// Sends the files of a store.
 pub(super) struct Upload {
@@ -47,31 +46,6 @@ pub(super) struct Upload {
 /// A temporary checkpoint. Dropping this value removes the checkpoint's directory.
 struct TempCheckpoint {
     dir: PathBuf,
-    /// Whether the data files are hard links, which outlive the files of the store.
-    keeps_files: bool,
-}
-
-impl TempCheckpoint {
-    /// If space is short, turns the data files into symbolic links. A file that the store replaces
-    /// then takes no space, but can't be sent either.
-    fn yield_space(&mut self, snapshots: &Snapshots) -> io::Result<()> {
-        if !self.keeps_files || snapshots.space.can_keep_replaced_files() {
-            return Ok(());
-        }
-        self.keeps_files = false;
-        let store = fs::canonicalize(snapshots.stores.newest()?)?;
-        for entry in fs::read_dir(&self.dir)?.collect::<io::Result<Vec<_>>>()? {
-            let path = entry.path();
-            if path
-                .extension()
-                .is_some_and(|it| it == "sst" || it == "blob")
-            {
-                fs::remove_file(&path)?;
-                symlink(store.join(entry.file_name()), path)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Drop for TempCheckpoint {
@@ -95,14 +69,12 @@ impl Upload {
     /// because most of them are also part of the next snapshot.
     pub(super) fn run(self) -> io::Result<()> {
         let begun = Instant::now();
-        let mut copy = TempCheckpoint {
+        let copy = TempCheckpoint {
             dir: self.snapshots.outgoing(),
-            keeps_files: true,
         };
         stores::make(&self.snapshots.stores.outgoing())?;
         let checkpoint = self.snapshots.flusher.checkpoint(&copy.dir);
         let checkpoint = checkpoint.map_err(io::Error::other)?;
-        copy.yield_space(&self.snapshots)?;
         let total: u64 = checkpoint.files.iter().map(|file| file.bytes).sum();
         let applied = checkpoint.state.applied;
         tracing::info!(
@@ -128,14 +100,12 @@ impl Upload {
             let part = have.iter().find(|part| part.file as usize == number);
             let begin = part.filter(|part| part.bytes <= file.bytes);
             let path = copy.dir.join(&file.name);
-            match pieces.file(number as u32, &path, begin) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !copy.keeps_files => {
-                    return Err(io::Error::new(io::ErrorKind::Interrupted, FILE_REPLACED));
-                }
-                sent => sent?,
-            }
+            pieces.file(number as u32, &path, begin)?;
             fs::remove_file(path)?;
-            copy.yield_space(&snapshots)?;
+            // The remaining hard links keep the files that the rewrite replaces.
+            if snapshots.space.starves_rewrite() {
+                return Err(io::Error::new(io::ErrorKind::Interrupted, SPACE_NEEDED));
+            }
         }
         if pin.is_released() {
             return Err(io::Error::new(io::ErrorKind::Interrupted, LOG_PURGED));

@@ -56,6 +56,7 @@ async fn list(
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse, Status> {
     if request.linearizable {
+        services.member.shedding.check()?;
         services.reader.read_index().await?;
     }
     services

@@ -76,6 +76,9 @@ async fn range(
 ) -> Result<Reply<pb::RangeResponse>, Status> {
     let Services { member, reader, .. } = &*services;
     reader.check_learner(&request)?;
+    if !request.serializable {
+        member.shedding.check()?;
+    }
     validate::range(&request)?;
     member.count_read(&request);
     let mut charges = read_charges(member, &actor, &request);

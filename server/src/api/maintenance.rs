@@ -113,6 +113,7 @@ fn status_of(member: &Member) -> pb::StatusResponse {
     if member.node.space().is_exhausted() {
         errors.push(sternpost_raft::EXHAUSTED.to_owned());
     }
+    errors.extend(member.shedding.report());
     // A log that began in etcd has no entry 0. Tools compare the indexes of members.
     let as_etcd = |index: u64| index.saturating_sub(member.mixed().is_some().into());
     pb::StatusResponse {

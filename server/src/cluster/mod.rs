@@ -6,6 +6,7 @@
 //! - `probe` checks periodically which members answer. `consistency` compares their data.
 //!   `takeover_check` has it compare the data that came from etcd.
 //! - `change` implements membership changes, and `promote` promotes learners automatically.
+//! - `shedding` sends clients to the other members while this one can't serve them.
 //! - `backup_duty` decides which member takes the cluster's backups.
 //! - `publish` writes this member's name and client URLs to the member list. `version` sets the
 //!   cluster version. `timeline` prepares the timelines that `publish` proposes.
@@ -26,6 +27,7 @@ mod names;
 mod probe;
 mod promote;
 mod publish;
+mod shedding;
 mod takeover_check;
 mod timeline;
 mod version;
@@ -40,5 +42,6 @@ pub use mixed::run as mixed;
 pub use probe::{Prober, run as probe};
 pub use promote::run as promote;
 pub use publish::{diverge, run as publish};
+pub use shedding::{offered_room, run as shed};
 pub use takeover_check::run as check_takeover;
 pub use timeline::forced as forced_timeline;

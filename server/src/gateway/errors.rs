@@ -1,5 +1,6 @@
 //! Formats errors like grpc-gateway.
 
+use crate::{error::ApiError, rpc::Shed};
 use axum::body::Body;
 use futures_util::stream;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -38,6 +39,9 @@ fn with_status(status: &Status, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = http_status(status.code());
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);
+    if ApiError::from_status(status) == Some(ApiError::UseAnotherMember) {
+        response.extensions_mut().insert(Shed);
+    }
     response
 }
 

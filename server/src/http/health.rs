@@ -260,6 +260,9 @@ fn write_blocked_reason(member: &Member) -> Option<String> {
 }
 
 async fn linearizable(member: &Member) -> Result<(), String> {
+    if let Some(why) = member.shedding.report() {
+        return Err(why);
+    }
     let read = timeout(member.config.request_timeout(), member.node.read_index());
     tokio::select! {
         biased;

@@ -5,11 +5,13 @@ mod leadership;
 mod observe;
 pub mod restart;
 mod role;
+mod shedding;
 pub mod stop_signal;
 
 pub use leadership::LeadershipView;
 pub use observe::{NodeObserver, exit_fatally};
 pub use role::MemberRole;
+pub use shedding::{Shedding, Unfit};
 
 use crate::{
     actor::{Actor, Connection},
@@ -57,6 +59,8 @@ pub struct Member {
     pub leadership: LeadershipView,
     /// The role of this member in the cluster.
     pub role: Arc<MemberRole>,
+    /// Whether clients are sent to other members.
+    pub shedding: Shedding,
     /// The tokens of authenticated users.
     pub tokens: Arc<Tokens>,
     /// Cancelled when this member stops.
@@ -97,6 +101,7 @@ impl Member {
             identity,
             memory: MemoryBudget::new(config.memory()),
             role: member_role,
+            shedding: Shedding::default(),
             tokens,
             leadership: LeadershipView::new(identity.member_id, node.leadership()),
             stopping: CancellationToken::new(),
@@ -239,6 +244,14 @@ impl Admission for Member {
 
     fn is_learner(&self) -> bool {
         self.role.is_learner()
+    }
+
+    fn is_shedding(&self) -> bool {
+        self.shedding.is_active()
+    }
+
+    fn shedding_begun(&self) -> Option<CancellationToken> {
+        Some(self.shedding.begun())
     }
 
     fn has_leader(&self) -> bool {

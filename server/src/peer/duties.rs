@@ -71,6 +71,7 @@ impl Duties for DutiesService {
             takes_backups,
             backed_up_index: duty.backed_up(),
             feature_level: self.0.member.offered_level(),
+            room_bytes: crate::cluster::offered_room(&self.0.member),
             backups_fail: duty.is_failing(),
             archivable_after: self
                 .0

@@ -19,21 +19,24 @@ type Cancelled = Pin<Box<WaitForCancellationFutureOwned>>;
 pub struct CallLimits {
     deadline: Option<Pin<Box<Sleep>>>,
     stopping: Option<Cancelled>,
+    shedding: Option<Cancelled>,
     leader_loss: Option<Cancelled>,
 }
 
 impl CallLimits {
-    /// `stopping` is for calls that could otherwise run forever, and `leader_loss` for streams whose
-    /// client requires a leader.
+    /// `stopping` and `shedding` are for calls that could otherwise run forever, and `leader_loss` for
+    /// streams whose client requires a leader.
     pub fn new(
         deadline: Option<Instant>,
         stopping: Option<CancellationToken>,
+        shedding: Option<CancellationToken>,
         leader_loss: Option<CancellationToken>,
     ) -> Self {
         let cancelled = |token: CancellationToken| Box::pin(token.cancelled_owned());
         Self {
             deadline: deadline.map(|at| Box::pin(sleep_until(at))),
             stopping: stopping.map(cancelled),
+            shedding: shedding.map(cancelled),
             leader_loss: leader_loss.map(cancelled),
         }
     }
@@ -47,7 +50,7 @@ impl CallLimits {
         }
         if has_happened(&mut self.deadline, cx) {
             Poll::Ready(ApiError::ContextDeadlineExceeded)
-        } else if has_happened(&mut self.stopping, cx) {
+        } else if has_happened(&mut self.stopping, cx) || has_happened(&mut self.shedding, cx) {
             Poll::Ready(ApiError::Stopped)
         } else if has_happened(&mut self.leader_loss, cx) {
             Poll::Ready(ApiError::NoLeader)

@@ -82,6 +82,14 @@ pub type ResponseFuture = BoxFuture<'static, http::Response<ResponseBody>>;
 pub trait Admission: Send + Sync {
     /// Whether this member is a learner, which serves only a few methods.
     fn is_learner(&self) -> bool;
+    /// Whether this member sends its clients to the others.
+    fn is_shedding(&self) -> bool {
+        false
+    }
+    /// A token that is cancelled when it begins to.
+    fn shedding_begun(&self) -> Option<CancellationToken> {
+        None
+    }
     /// Whether this member knows the current leader.
     fn has_leader(&self) -> bool;
     /// A token that is cancelled when there has been no leader for a long time.
@@ -140,6 +148,11 @@ pub struct RpcServer {
 #[derive(Clone, Copy)]
 pub struct ByGateway;
 
+/// Marks the gateway's response to a call that another member should serve. HTTP/1 closes the
+/// connection instead of sending it, since JSON clients change their endpoint only then.
+#[derive(Clone, Copy)]
+pub struct Shed;
+
 /// A response that is available immediately.
 pub fn ready_response(response: http::Response<ResponseBody>) -> ResponseFuture {
     Box::pin(ready(response))
@@ -177,6 +190,11 @@ impl RpcServer {
             response = Box::pin(trace.scope(response));
         }
         Box::pin(respond(response, call, limits))
+    }
+
+    /// Whether callers of this method should use another member.
+    pub fn sheds(&self, path: &str) -> bool {
+        self.admission.is_shedding() && policy::needs_cluster(path)
     }
 
     /// Admits or rejects a client call. Every call passes through here, and no other function
@@ -240,7 +258,9 @@ impl RpcServer {
             meter: recorder.meter.clone(),
         });
         let stopping = method.is_endless.then(|| self.stopping.clone());
-        let limits = CallLimits::new(deadline, stopping, leader_loss);
+        let moves = method.is_endless && policy::needs_cluster(&method.path);
+        let shedding = moves.then(|| self.admission.shedding_begun()).flatten();
+        let limits = CallLimits::new(deadline, stopping, shedding, leader_loss);
         Ok((
             RequestContext::new(actor, recorder, &self.admission, needs_leader),
             limits,
@@ -255,6 +275,9 @@ impl RpcServer {
     ) -> Result<(), Status> {
         if self.admission.is_learner() && !policy::is_for_learners(&method.path) {
             return Err(ApiError::NotSupportedForLearner.into());
+        }
+        if self.sheds(&method.path) && !policy::may_be_serializable(&method.path) {
+            return Err(ApiError::UseAnotherMember.into());
         }
         headers::count_client(&self.metrics, method, headers)?;
         if headers::wants_leader(headers) && !self.admission.has_leader() {

@@ -48,6 +48,24 @@ pub fn is_for_learners(path: &str) -> bool {
     ) || path.starts_with("/sternpostpb.Inspect/")
 }
 
+/// Whether any member can answer this method. The others are about the member that is called.
+pub fn needs_cluster(path: &str) -> bool {
+    let local = [
+        "/etcdserverpb.Maintenance/",
+        "/sternpostpb.Inspect/",
+        "/grpc.health.",
+    ];
+    path == "/etcdserverpb.Maintenance/Alarm" || !local.iter().any(|it| path.starts_with(it))
+}
+
+/// Whether the request says if the local state is enough. The handler then checks for shedding.
+pub fn may_be_serializable(path: &str) -> bool {
+    matches!(
+        path,
+        "/etcdserverpb.KV/Range" | "/etcdserverpb.Cluster/MemberList"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

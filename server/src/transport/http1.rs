@@ -10,7 +10,7 @@ use super::{
     io::DeferredIo,
     limits::HEADERS_MAX_BYTES,
 };
-use crate::listener_service::ConnectionService;
+use crate::{listener_service::ConnectionService, rpc::Shed};
 use axum::BoxError;
 use futures_util::{
     FutureExt as _,
@@ -21,8 +21,8 @@ use http_body::Body as _;
 use hyper::{body::Incoming, server::conn::http1::Builder, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{
-    convert::Infallible,
     future::poll_fn,
+    io,
     pin::pin,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
@@ -48,7 +48,10 @@ pub(super) async fn serve(
         is_page.store(request.method().is_safe(), Relaxed);
         served.answer(request).map(move |response| {
             is_page.fetch_and(response.body().size_hint().exact().is_some(), Relaxed);
-            Ok::<_, Infallible>(response)
+            match response.extensions().get() {
+                Some(Shed) => Err(io::Error::from(io::ErrorKind::ConnectionAborted)),
+                None => Ok(response),
+            }
         })
     });
     let connection = builder().serve_connection(TokioIo::new(socket), service);

@@ -259,7 +259,6 @@ impl Proposer {
             member_id: self.member.identity.member_id,
             feature_level: self.feature_level.load(Relaxed),
             proposed_in_term,
-            space_bytes: self.member.node.space().admitted(),
         };
         let kind = RequestKind::of(&verb);
         let command = Command {

@@ -8,11 +8,12 @@
 //! etcd reuses the space of compacted versions at once, but here they count until their files are
 //! rewritten. So a write at the quota waits for that before it raises the alarm.
 //!
-//! A write must also fit on this member's volume. One that doesn't gets the same error, but raises no
-//! alarm, because the other members may have space.
+//! A write must also fit on this member's volume, or on those of a quorum without it. One that doesn't
+//! gets the same error, but raises no alarm.
 
 use super::propose::Proposer;
-use crate::{actor::Actor, error::ApiError};
+use crate::{actor::Actor, cluster::Prober, error::ApiError};
+use futures_util::{FutureExt as _, future::select_ok};
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -66,6 +67,7 @@ impl Limit {
 /// Keeps the store below its quota.
 pub struct Quota {
     pub(super) proposer: Arc<Proposer>,
+    prober: Arc<Prober>,
     limit: Limit,
     /// Whether a proposal that raises the alarm is in progress.
     raising: AtomicBool,
@@ -73,10 +75,11 @@ pub struct Quota {
 
 impl Quota {
     /// The quota from the flags.
-    pub fn new(proposer: Arc<Proposer>) -> Self {
+    pub fn new(proposer: Arc<Proposer>, prober: Arc<Prober>) -> Self {
         Self {
             limit: Limit(proposer.member.config.effective_quota_bytes()),
             proposer,
+            prober,
             raising: AtomicBool::new(false),
         }
     }
@@ -129,13 +132,20 @@ impl Quota {
         Err(ApiError::NoSpace)
     }
 
-    /// Waits until a write fits on the volume.
+    /// Waits until a write fits on the volume, unless the cluster doesn't depend on that.
     pub(super) async fn wait_until_fits(&self, growth: Growth) -> Result<(), ApiError> {
-        let fits = self.proposer.member.node.space().wait_until_fits(growth);
-        self.in_time(fits)
-            .await?
-            .map_err(|NoRoom| ApiError::NoSpace)
-            .inspect_err(|_| AdmissionEvent::SpaceRefused.count())
+        let space = self.proposer.member.node.space();
+        let room = growth.room_bytes() + Growth::Put(space.in_flight()).room_bytes();
+        let others = self.prober.others_have_room(room);
+        let others = others.map(|has_room| has_room.then_some(()).ok_or(NoRoom));
+        self.in_time(select_ok([
+            space.wait_until_fits(growth).boxed(),
+            others.boxed(),
+        ]))
+        .await?
+        .map(drop)
+        .map_err(|NoRoom| ApiError::NoSpace)
+        .inspect_err(|_| AdmissionEvent::SpaceRefused.count())
     }
 
     /// Waits for space to be freed, at most for the request timeout.

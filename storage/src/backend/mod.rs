@@ -189,8 +189,8 @@ pub(crate) trait Backend: Read {
     /// Cancels all file rewrites and rejects new ones.
     fn stop_compacting(&self) {}
 
-    /// Measures the files and their volume. `None` if there are none, or the free space is unknown.
-    fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
+    /// Measures the files and their volume. `None` if there are none.
+    fn disk_use(&self) -> Result<Option<(DiskUse, Reserve)>, Fault> {
         Ok(None)
     }
 
@@ -230,12 +230,10 @@ pub(crate) enum Reclaim {
 }
 
 /// The disk space of a store, and the space that its background work needs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct DiskUse {
-    /// The free space of the volume, without the reserve.
+    /// The free space of the volume, including the reserve.
     pub free_bytes: u64,
-    /// The store's reserve.
-    pub reserve: Reserve,
     /// The size of the live files.
     pub file_bytes: u64,
     /// The part of `file_bytes` that deleted values take in blob files.

@@ -67,11 +67,6 @@ struct Database {
     record_bytes: AtomicU64,
     /// Likewise, the size of the rows that attach keys to leases.
     attachment_bytes: AtomicU64,
-    /// Likewise, the size of the largest table. RocksDB doesn't divide a flushed table that it moves.
-    table_bytes_max: AtomicU64,
-    /// The newest blob file that is too large for a step; 0 for none. Releases up to d6c36144 wrote
-    /// files of 256 MiB, and a larger volume has larger steps. They are divided while there is space.
-    oversized_blob: AtomicU64,
     recovery: RwLock<recovery::Attempts>,
     /// Whether manual compactions are cancelled.
     has_stopped_compacting: AtomicBool,
@@ -96,8 +91,6 @@ impl Rocks {
         // A user's disk quota doesn't show as free space, so the next attempt gets the reserve.
         let rocks = rocks.inspect_err(|_| Reserve::of(&options.path).release(0))?;
         earlier_blobs.delete_unused(&rocks.database.db);
-        let oversized = earlier_blobs.last_above(2 * rocks.database.step_bytes);
-        (rocks.database.oversized_blob).store(oversized, Ordering::Relaxed);
         Ok(rocks)
     }
 
@@ -141,8 +134,6 @@ impl Rocks {
             skipped_rows: AtomicU64::new(0),
             record_bytes: AtomicU64::new(0),
             attachment_bytes: AtomicU64::new(0),
-            table_bytes_max: AtomicU64::new(0),
-            oversized_blob: AtomicU64::new(0),
             recovery: RwLock::default(),
             has_stopped_compacting: AtomicBool::new(false),
             defers_rewrites: AtomicBool::new(false),
@@ -247,9 +238,6 @@ impl Database {
     }
 
     fn measure_files(&self) {
-        let tables = self.db.live_files().into_iter().flatten();
-        let largest = tables.map(|table| table.size as u64).max().unwrap_or(0);
-        self.table_bytes_max.store(largest, Ordering::Relaxed);
         // The rows of `meta` before the leases are indexes, or very few.
         let ranges = [
             Range::new(&[meta::LEASE_KEY], &[meta::LEASE]),
@@ -381,8 +369,9 @@ impl Backend for Rocks {
         result
     }
 
-    fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
-        self.database.disk_use()
+    fn disk_use(&self) -> Result<Option<(DiskUse, Reserve)>, Fault> {
+        let reserve = Reserve::of(self.database.db.path());
+        Ok(Some((self.database.disk_use(reserve.bytes())?, reserve)))
     }
 
     fn stop_compacting(&self) {

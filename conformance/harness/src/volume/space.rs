@@ -1,4 +1,4 @@
-//! Small file systems in memory, which can be filled. Mounting them requires root.
+//! Small file systems, which can be filled. Mounting them requires root.
 
 use crate::volume::power::{run, text};
 use std::fs::{self, File};
@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// A file system in memory. Dropping it unmounts it.
+/// A file system, usually in memory. Dropping it unmounts it.
 pub struct Space {
     dir: TempDir,
 }
@@ -25,13 +25,38 @@ impl Space {
     /// # Errors
     /// As [`Self::create`].
     pub fn create_in(parent: &Path, bytes: u64) -> Result<Self, String> {
+        Self::mount(
+            parent,
+            &["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"],
+        )
+    }
+
+    /// Mounts a file system that reports no size. It must not be filled.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub fn without_size() -> Result<Self, String> {
+        Self::mount(&std::env::temp_dir(), &["-t", "ramfs", "ramfs"])
+    }
+
+    /// Mounts btrfs on a loop device of this size.
+    ///
+    /// # Errors
+    /// As [`Self::create`], or when btrfs isn't installed.
+    pub fn btrfs(bytes: u64) -> Result<Self, String> {
+        let image = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
+        image
+            .as_file()
+            .set_len(bytes)
+            .map_err(|error| error.to_string())?;
+        run("mkfs.btrfs", &["-q", &text(image.path())])?;
+        Self::mount(&std::env::temp_dir(), &["-o", "loop", &text(image.path())])
+    }
+
+    fn mount(parent: &Path, arguments: &[&str]) -> Result<Self, String> {
         let dir = tempfile::Builder::new().prefix("space-").tempdir_in(parent);
         let dir = dir.map_err(|error| error.to_string())?;
-        let options = format!("size={bytes}");
-        run(
-            "mount",
-            &["-t", "tmpfs", "-o", &options, "tmpfs", &text(dir.path())],
-        )?;
+        run("mount", &[arguments, &[&text(dir.path())]].concat())?;
         Ok(Self { dir })
     }
 

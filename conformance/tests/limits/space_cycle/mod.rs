@@ -1,6 +1,8 @@
 //! The promise of `docs/operating/sizing.md`, over random sequences of what operators do:
 //!
-//! - A volume of twice the quota never fills, and data that fits the quota in etcd is accepted.
+//! - A volume of twice the quota plus 512 MiB never fills, and data that fits the quota in etcd is
+//!   accepted.
+//! - Odd seeds lack the 512 MiB. Puts may then be refused early, until keys are deleted.
 //! - If something else fills the volume, puts are refused, and deletions, compactions, a
 //!   defragmentation and restarts still work.
 //!
@@ -13,14 +15,14 @@ mod run;
 mod steps;
 mod volumes;
 
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use rand::RngExt as _;
 use run::Run;
 
 /// The steps after the first load.
 const STEPS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn volumes_of_twice_the_quota_keep_the_promise() {
+async fn volumes_keep_the_promise() {
     let seeds = std::env::var("STERNPOST_SPACE_SEEDS").unwrap_or_else(|_| "1-2".to_owned());
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
     let number = |text: &str| {
@@ -29,7 +31,7 @@ async fn volumes_of_twice_the_quota_keep_the_promise() {
     };
     for seed in number(first)..=number(last) {
         println!("STERNPOST_SPACE_SEEDS={seed}");
-        let Some(mut run) = Run::start(StdRng::seed_from_u64(seed)).await else {
+        let Some(mut run) = Run::start(seed).await else {
             return;
         };
         run.first_load().await;
@@ -46,6 +48,7 @@ async fn volumes_of_twice_the_quota_keep_the_promise() {
             }
             run.check_volumes().await;
         }
+        run.take_the_way_out().await;
         run.finish().await;
     }
 }

@@ -4,7 +4,7 @@ use super::load::{self, Load};
 use super::volumes::Volumes;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
@@ -17,12 +17,15 @@ pub const MIB: u64 = 1 << 20;
 /// Time limit for one request with its retries, on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(90);
 const QUOTAS_MIB: [u64; 8] = [64, 64, 64, 64, 64, 64, 96, 128];
+/// The promised volume has this much more than twice the quota.
+const FIXED_BYTES: u64 = 512 * MIB;
 /// etcd's estimate for a put, besides its key and value.
 const PUT_OVERHEAD_BYTES: usize = 256;
 
 pub struct Run {
     pub rng: StdRng,
     pub quota: u64,
+    pub volume_bytes: u64,
     pub load: Load,
     // Declared before `volumes`, because the members must exit before these are unmounted.
     pub cluster: Cluster,
@@ -37,14 +40,18 @@ pub struct Run {
 }
 
 impl Run {
-    pub async fn start(mut rng: StdRng) -> Option<Self> {
-        let quota = *QUOTAS_MIB.choose(&mut rng).expect("there is one") * MIB;
+    pub async fn start(seed: u64) -> Option<Self> {
+        let mut rng = StdRng::seed_from_u64(seed);
+        // Only with a large quota is the promised volume ever short of space.
+        let scale = if seed.is_multiple_of(10) { 8 } else { 1 };
+        let quota = *QUOTAS_MIB.choose(&mut rng).expect("there is one") * scale * MIB;
+        let volume_bytes = 2 * quota + (1 - seed % 2) * FIXED_BYTES;
         let size = if rng.random_bool(0.3) { 3 } else { 1 };
         println!("  {size} members with a quota of {} MiB", quota / MIB);
         let plan = Plan::new(Kind::Sternpost, size).flag(&format!("--quota-backend-bytes={quota}"));
         // A member that is down for a moment needs a snapshot.
         let mut cluster = plan.flag("--snapshot-catchup-entries=40").prepare();
-        let volumes = Volumes::mount(&cluster, 2 * quota);
+        let volumes = Volumes::mount(&cluster, volume_bytes);
         let volumes = volumes
             .map_err(|why| sternpost_conformance::skip(&format!("no mounts here: {why}")))
             .ok()?;
@@ -54,6 +61,7 @@ impl Run {
         let member = rng.random_range(0..size);
         Some(Self {
             quota,
+            volume_bytes,
             load: Load::draw(&mut rng),
             rng,
             ours: cluster.client(member),
@@ -65,6 +73,18 @@ impl Run {
             compact_revision: 0,
             _reference: reference,
         })
+    }
+
+    pub fn has_promised_volume(&self) -> bool {
+        self.volume_bytes >= 2 * self.quota + FIXED_BYTES
+    }
+
+    /// Goes to the next member if this one sheds its clients.
+    fn fail_over(&mut self, status: &Status) {
+        if status.message() == "there is no connection available" {
+            self.member = (self.member + 1) % self.cluster.size();
+            self.ours = self.cluster.client(self.member);
+        }
     }
 
     /// Sends transactions at once, and those that took effect to etcd. Returns false if one was refused
@@ -118,15 +138,20 @@ impl Run {
         has_space
     }
 
-    pub async fn mod_revision(&self, key: &Bytes) -> i64 {
+    pub async fn mod_revision(&mut self, key: &Bytes) -> i64 {
         let request = pb::RangeRequest {
             key: key.clone(),
             keys_only: true,
             ..Default::default()
         };
-        let read = || async { self.ours.kv.clone().range(request.clone()).await.ok() };
-        let answer = wait::until_async("a read", LIMIT, read).await.into_inner();
-        answer.kvs.first().map_or(0, |kv| kv.mod_revision)
+        let began = Instant::now();
+        loop {
+            match self.ours.kv.range(request.clone()).await {
+                Ok(answer) => return answer.get_ref().kvs.first().map_or(0, |kv| kv.mod_revision),
+                Err(status) if began.elapsed() < LIMIT => self.fail_over(&status),
+                Err(status) => panic!("{status}"),
+            }
+        }
     }
 
     /// Puts about `bytes`, in at most `puts_max` puts. Returns false after a justified refusal.
@@ -149,8 +174,8 @@ impl Run {
         true
     }
 
-    /// A refusal is right if the data doesn't fit the quota in etcd either. The documented exception is
-    /// a small volume whose indexes take nearly as much as the data.
+    /// A refusal is right if the data doesn't fit the quota in etcd either. A small volume must hold
+    /// files of half its size.
     async fn assert_justified(&mut self, cost: u64) {
         // This makes etcd commit its batch.
         self.etcd
@@ -182,7 +207,7 @@ impl Run {
             files / MIB
         );
         println!("  refused at {figures}");
-        let is_exception = !has_alarm && in_etcd >= self.quota / 100 * 85 && files >= data / 2 * 3;
+        let is_exception = !has_alarm && !self.has_promised_volume() && files >= self.quota;
         assert!(
             in_etcd >= self.quota || is_exception,
             "refused at {figures}"
@@ -211,6 +236,7 @@ impl Run {
                 continue;
             };
             assert!(progressed.elapsed() < LIMIT, "{status}");
+            self.fail_over(&status);
             let middle = match is_no_space(&status) {
                 true => {
                     self.compact(true).await;
@@ -305,10 +331,9 @@ impl Run {
             .await;
         let etcd = etcd.expect("it is served").into_inner();
         assert_eq!((ours.revision, ours.hash), (self.revision, etcd.hash));
-        let least_free = self.volumes.assert_never_full(&self.cluster);
         println!(
             "  passed; the least free space was {} KiB",
-            least_free >> 10
+            self.volumes.least_free() >> 10
         );
     }
 }

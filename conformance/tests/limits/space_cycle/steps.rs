@@ -14,8 +14,8 @@ use tokio::time::timeout;
 const FIRST_PUTS_MAX: usize = 150_000;
 const STEP_PUTS_MAX: usize = 24_000;
 const CHURN_ROUNDS: usize = 6;
-/// The space that a member needs besides its files and those of a snapshot, on the smallest volume.
-const WORKING_BYTES: u64 = 32 * MIB;
+/// The space that a member needs besides its files and those of a snapshot.
+const WORKING_BYTES: u64 = 64 * MIB;
 /// How long a volume stays full if a defragmentation waits for space.
 const FULL_FOR: Duration = Duration::from_secs(2);
 /// A member that reports a full volume may still free enough space within this time.
@@ -100,9 +100,9 @@ impl Run {
         let others = (0..self.cluster.size()).filter(|nth| *nth != away);
         let both = old_bytes + others.map(|nth| self.file_bytes(nth)).max().unwrap_or(0);
         println!("  two stores of {} MiB in all don't fit", both / MIB);
-        assert!(both + WORKING_BYTES + self.quota / 8 > 2 * self.quota);
+        assert!(both + WORKING_BYTES + self.quota / 4 > self.volume_bytes);
         let space = &self.volumes.all()[away];
-        space.resize(5 * self.quota).expect("the files fit");
+        space.resize(3 * self.volume_bytes).expect("the files fit");
         self.wait_caught_up(away).await;
         let dir = self.cluster.member(away).data_dir().join("member");
         wait::until("the old store is removed", LIMIT, || {
@@ -114,8 +114,8 @@ impl Run {
             (stores.count() == 1).then_some(())
         });
         // The larger volume has let the member take a larger reserve.
-        let used = 5 * self.quota - space.free_bytes();
-        let bytes = (2 * self.quota).max(used + 4 * MIB);
+        let used = 3 * self.volume_bytes - space.free_bytes();
+        let bytes = self.volume_bytes.max(used + 4 * MIB);
         space.resize(bytes).expect("the files fit");
     }
 
@@ -215,7 +215,18 @@ impl Run {
         for nth in 0..self.cluster.size() {
             self.wait_caught_up(nth).await;
         }
-        self.volumes.assert_never_full(&self.cluster);
+        if self.has_promised_volume() {
+            self.volumes.assert_never_full(&self.cluster);
+        }
+    }
+
+    /// Whatever has happened, a deletion and a compaction make room for puts.
+    pub async fn take_the_way_out(&mut self) {
+        self.delete_groups(GROUPS / 2).await;
+        self.compact(true).await;
+        self.disarm().await;
+        self.wait_accepts_puts().await;
+        self.check_volumes().await;
     }
 
     /// Puts, and follows the manual if that is refused.

@@ -64,13 +64,15 @@ impl Volumes {
         });
     }
 
-    /// Asserts that no volume was full since [`Self::excuse`]. Returns the least free space.
-    pub fn assert_never_full(&self, cluster: &Cluster) -> u64 {
+    /// Asserts that no volume was full since [`Self::excuse`].
+    pub fn assert_never_full(&self, cluster: &Cluster) {
         let errors = errors(cluster);
         assert!(errors.len() == self.excused_errors, "{:?}", errors.last());
-        let least = self.least_free.load(Relaxed);
-        assert!(least > 0, "a volume was full");
-        least
+        assert!(self.least_free() > 0, "a volume was full");
+    }
+
+    pub fn least_free(&self) -> u64 {
+        self.least_free.load(Relaxed)
     }
 
     /// Forgets that a foreign file has filled the volumes.

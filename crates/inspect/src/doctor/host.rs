@@ -13,7 +13,9 @@ const SYNCS_MIN: u64 = 100;
 const OBSERVED_SYNCS_MIN: u64 = 3;
 /// Free disk space below this limit is reported. The limit leaves enough space for a few log
 /// segments and flushes.
-const FREE_BYTES_MIN: u64 = 512 << 20;
+const FREE_BYTES_MIN: u64 = 256 << 20;
+/// A volume of twice the quota plus this never fills.
+const WORKING_BYTES: u64 = 512 << 20;
 /// The share of the descriptor limit that triggers a warning. At about 80 % of the limit, new
 /// clients start to wait.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
@@ -148,8 +150,32 @@ fn disks(facts: &Facts<'_>) -> Vec<Finding> {
         found.extend(
             disk_space(name, &config.data_dir).or_else(|| disk_space(name, &config.wal_dir)),
         );
+        found.extend(small_volume(
+            name,
+            &config.data_dir,
+            config.effective_quota_bytes(),
+        ));
     }
     found
+}
+
+fn small_volume(subject: &str, dir: &Path, quota_bytes: Option<u64>) -> Option<Finding> {
+    let size = sternpost_storage::total_bytes(dir)?;
+    let needed = quota_bytes?.saturating_mul(2).saturating_add(WORKING_BYTES);
+    let problem = format!(
+        "The volume of {} has {} MiB, but the quota may need {} MiB.",
+        dir.display(),
+        size >> 20,
+        needed >> 20
+    );
+    (size < needed).then(|| {
+        warning(
+            "small-volume",
+            subject,
+            &problem,
+            "Enlarge the volume, or lower `--quota-backend-bytes`.",
+        )
+    })
 }
 
 /// A finding if the file system of a directory is nearly full.

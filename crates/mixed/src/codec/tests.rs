@@ -34,7 +34,6 @@ fn ours(verb: Verb, proposed_in_term: u64) -> Command {
         member_id: 9,
         feature_level: 1,
         proposed_in_term,
-        space_bytes: 0,
     };
     Command {
         header: Some(header),

@@ -68,6 +68,9 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
         let Some((request, reply)) = ready!(connection.poll_accept(cx)?) else {
             return Poll::Ready(Ok(()));
         };
+        if service.sheds(&request) {
+            connection.graceful_shutdown();
+        }
         let response = service.answer(request.map(|stream| bodies.add(stream)));
         streams.spawn(async move {
             if let Err(error) = respond(response, reply).await {

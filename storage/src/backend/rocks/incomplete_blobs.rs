@@ -22,16 +22,17 @@ pub(super) fn delete_when_abandoned(options: &mut Options) {
 
 /// The numbered blob files in a store's directory before it is opened. No job of this process
 /// writes them, because RocksDB gives new files higher numbers.
-pub(super) struct EarlierBlobs(Vec<(u64, fs::DirEntry)>);
+pub(super) struct EarlierBlobs(Vec<fs::DirEntry>);
 
 impl EarlierBlobs {
     pub(super) fn list(store: &Path) -> Self {
-        let numbered = |entry: fs::DirEntry| {
-            let name = entry.file_name().into_string().ok()?;
-            Some((name.strip_suffix(".blob")?.parse().ok()?, entry))
+        let is_blob = |entry: &fs::DirEntry| {
+            let name = entry.file_name();
+            let number = name.to_str().and_then(|it| it.strip_suffix(".blob"));
+            number.is_some_and(|it| it.parse::<u64>().is_ok())
         };
         let entries = fs::read_dir(store).into_iter().flatten().flatten();
-        Self(entries.filter_map(numbered).collect())
+        Self(entries.filter(is_blob).collect())
     }
 
     /// Deletes the files that aren't part of the store. After an error, the next start tries again.
@@ -39,19 +40,12 @@ impl EarlierBlobs {
         if !self.0.is_empty()
             && let Some(live) = live_files(db)
         {
-            for (_, entry) in &self.0 {
+            for entry in &self.0 {
                 if !live.contains(&*entry.file_name().to_string_lossy()) {
                     let _ = fs::remove_file(entry.path());
                 }
             }
         }
-    }
-
-    /// The highest number of a remaining file that is larger than `bytes`; 0 for none.
-    pub(super) fn last_above(&self, bytes: u64) -> u64 {
-        let is_large = |entry: &fs::DirEntry| entry.metadata().is_ok_and(|it| it.len() > bytes);
-        let large = self.0.iter().filter(|(_, entry)| is_large(entry));
-        large.map(|(number, _)| *number).max().unwrap_or(0)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     error::Fault,
     read::DELETION_COPIES,
     schema::Family,
-    volume::{self, Reserve},
+    volume,
 };
 use rocksdb::properties;
 use std::{ffi::CStr, sync::atomic::Ordering};
@@ -46,15 +46,11 @@ const FLUSHED_FILES_STALL: u64 = 18;
 
 impl Database {
     /// Implements [`crate::backend::Backend::disk_use`].
-    pub(super) fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
-        let Some(free_bytes) = volume::free_bytes(self.db.path()) else {
-            return Ok(None);
-        };
+    pub(super) fn disk_use(&self, reserve_bytes: u64) -> Result<DiskUse, Fault> {
         let ((blobs, garbage_bytes), file_bytes) = (self.blobs()?, self.file_bytes()?);
         let step_bytes = self.step_bytes + file_bytes / LARGE_TABLES_DIVISOR;
         // A compaction exceeds a step by up to a third, or by the tables at its ends.
-        let table_bytes = self.table_bytes_max.load(Ordering::Relaxed);
-        let mut job_bytes = step_bytes.max(table_bytes) + step_bytes / 2;
+        let mut job_bytes = step_bytes * 3 / 2;
         for family in Family::ALL {
             // RocksDB can't divide the merge of flushed files into steps.
             let (levels, base) = (
@@ -64,9 +60,8 @@ impl Database {
             let bytes = |level: u64| levels.get(level as usize).map_or(0, |level| level.1);
             job_bytes = job_bytes.max(bytes(0) + bytes(base) + ROUNDING_BYTES);
         }
-        Ok(Some(DiskUse {
-            free_bytes,
-            reserve: Reserve::of(self.db.path()),
+        Ok(DiskUse {
+            free_bytes: self.free_bytes() + reserve_bytes,
             file_bytes,
             garbage_bytes,
             step_bytes,
@@ -76,16 +71,19 @@ impl Database {
                 || self.property(Family::Log, properties::NUM_RUNNING_COMPACTIONS)? > 0,
             needs_reclaim: garbage_bytes >= GARBAGE_BYTES_MIN.max(blobs / 2)
                 || self.has_many_blob_files()?
-                || self.oversized_blob.load(Ordering::Relaxed) > 0
                 || compression::is_converting(self.db.path()),
-        }))
+        })
+    }
+
+    pub(super) fn free_bytes(&self) -> u64 {
+        volume::free_bytes(self.db.path()).unwrap_or(volume::UNLIMITED_BYTES)
     }
 
     /// Fails if a flush would wait for a compaction that has no space.
     pub(super) fn check_flush_ends(&self) -> Result<(), Fault> {
         for family in Family::ALL {
             if self.flushed_files(family)? >= FLUSHED_FILES_STALL
-                && let Some(disk) = self.disk_use()?
+                && let disk = self.disk_use(0)?
                 && disk.free_bytes < disk.job_bytes
             {
                 let (path, mebibytes) = (self.db.path().display(), disk.job_bytes >> 20);
@@ -122,7 +120,7 @@ impl Database {
     /// Implements [`crate::backend::Backend::reclaim`].
     pub(super) fn reclaim(&self, goal: Reclaim, pace: FlushPace) -> Result<(), Fault> {
         let bytes = self.file_bytes()?;
-        let is_cramped = volume::free_bytes(self.db.path()).is_some_and(|free| free < 2 * bytes);
+        let is_cramped = self.free_bytes() < 2 * bytes;
         let work = || match goal {
             Reclaim::History => self.drop_tombstones(Family::Log, |table| table.tombstones > 0),
             Reclaim::Garbage { tolerated_bytes } => self.drop_garbage(tolerated_bytes, is_cramped),
@@ -141,12 +139,8 @@ impl Database {
         let history = merge(Family::Log);
         let blobs = self.copy_blobs(match self.has_many_blob_files()? {
             true => u64::MAX,
-            false => last_to_copy(&self.files(Family::Log)?.blobs, tolerated_bytes)
-                .max(self.oversized_blob.load(Ordering::Relaxed)),
+            false => last_to_copy(&self.files(Family::Log)?.blobs, tolerated_bytes),
         });
-        if blobs.is_ok() {
-            self.oversized_blob.store(0, Ordering::Relaxed);
-        }
         let current = match is_cramped || self.cur_has_garbage()? {
             true => merge(Family::Cur),
             false => Ok(()),
@@ -210,7 +204,7 @@ impl Database {
             let Some((table, range)) = due.first().and_then(linked) else {
                 break;
             };
-            let free = volume::free_bytes(self.db.path()).unwrap_or(u64::MAX);
+            let free = self.free_bytes();
             let bytes_max = (free / COPIED_FREE_DIVISOR).min(COPIED_BYTES_MAX);
             let (count, bytes) = next_to_copy(due, bytes_max.max(self.step_bytes));
             if free < bytes + table.bytes {

@@ -1,11 +1,7 @@
 //! Resumes a database that a full disk has stopped.
 
 use super::Database;
-use crate::{
-    backend::WriteBatch,
-    error::Fault,
-    volume::{self, Reserve},
-};
+use crate::{backend::WriteBatch, error::Fault, volume::Reserve};
 use rocksdb::ErrorKind;
 use std::sync::{PoisonError, RwLockReadGuard, atomic::Ordering};
 
@@ -51,7 +47,7 @@ impl Database {
             return Ok(false);
         };
         Reserve::of(self.db.path()).release(Reserve::START_BYTES);
-        let free = volume::free_bytes(self.db.path()).unwrap_or(u64::MAX);
+        let free = self.free_bytes();
         let unflushed = self.unflushed_bytes.load(Ordering::Relaxed);
         if free < attempts.free_bytes_min.min(unflushed + GAIN_BYTES_MIN) {
             return Ok(false);

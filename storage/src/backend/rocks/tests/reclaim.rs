@@ -10,7 +10,7 @@ impl Manual {
     }
 
     fn needs_reclaim(&self) -> bool {
-        self.rocks.disk_use().unwrap().unwrap().needs_reclaim
+        self.rocks.disk_use().unwrap().unwrap().0.needs_reclaim
     }
 
     fn rows(&self, family: Family) -> u64 {
@@ -97,7 +97,7 @@ fn large_blob_files_of_earlier_releases_are_divided() {
     copied.unwrap();
     drop((manual.rocks, manual.flusher));
     let rocks = Rocks::open(&options(manual.directory.path())).unwrap();
-    let is_due = || rocks.disk_use().unwrap().unwrap().needs_reclaim;
+    let is_due = || rocks.disk_use().unwrap().unwrap().0.needs_reclaim;
     assert!(is_due());
     rocks
         .reclaim(Reclaim::Garbage { tolerated_bytes: 0 }, FlushPace::Full)
@@ -197,7 +197,7 @@ fn a_store_keeps_its_compression_until_another_is_chosen() {
         })
         .unwrap()
     };
-    let is_due = |rocks: &Rocks| rocks.disk_use().unwrap().unwrap().needs_reclaim;
+    let is_due = |rocks: &Rocks| rocks.disk_use().unwrap().unwrap().0.needs_reclaim;
     let size_after = |rocks: Rocks, goal| {
         rocks.reclaim(goal, FlushPace::Full).unwrap();
         rocks.sizes().unwrap().data_bytes
