@@ -25,6 +25,8 @@ pub enum Fault {
     PowerCut,
     /// Every fsync of a member is slow.
     SlowDisk,
+    /// The leader's log is slow enough that followers apply entries first, but not that it resigns.
+    SlowLog,
     /// The disk of the leader's log is full.
     FullLog,
     /// The disk of the leader's store is full.
@@ -68,8 +70,9 @@ const PROCESSES: [Fault; 9] = [
     Fault::Replace,
 ];
 /// Faults of system calls. They have no effect on etcd.
-const DISKS: [Fault; 4] = [
+const DISKS: [Fault; 5] = [
     Fault::SlowDisk,
+    Fault::SlowLog,
     Fault::FullLog,
     Fault::FullState,
     Fault::HangingLog,

@@ -62,7 +62,7 @@ pub async fn inject(
             tokio::time::sleep(duration).await;
             disk.disarm();
         }
-        Fault::FullLog | Fault::FullState | Fault::HangingLog => {
+        Fault::SlowLog | Fault::FullLog | Fault::FullState | Fault::HangingLog => {
             stuck::inject(fault, cluster, disk, leader, duration).await;
         }
         _ => {

@@ -73,7 +73,12 @@ impl Worker {
 
     async fn step(&mut self) {
         let (ask, local) = self.draw();
+        let changes_lease = matches!(ask, OpRequest::Grant { .. } | OpRequest::Revoke { .. });
         self.ask(ask, local).await;
+        if changes_lease && self.observes_leases() {
+            let ask = self.observe_lease();
+            self.ask(ask, false).await;
+        }
     }
 
     /// Executes and records an operation. Returns the response, or an empty response if the request
@@ -162,10 +167,14 @@ impl Worker {
                 let lease = std::mem::take(&mut self.lease);
                 (OpRequest::Revoke { lease }, false)
             }
-            // A deposed etcd leader answers these from its outdated state.
-            111.. if !self.record.has_etcd.load(Ordering::Relaxed) => (self.observe_lease(), false),
+            111.. if self.observes_leases() => (self.observe_lease(), false),
             _ => (OpRequest::Read { key, prefix: false }, false),
         }
+    }
+
+    /// A deposed etcd leader answers renewals and queries from its outdated state.
+    fn observes_leases(&self) -> bool {
+        !self.record.has_etcd.load(Ordering::Relaxed)
     }
 
     /// Draws a request for the lease about which a member is most likely to be wrong.
