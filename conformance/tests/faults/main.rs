@@ -16,3 +16,4 @@ mod power;
 mod robustness;
 mod space;
 mod stuck_leader;
+mod weather;

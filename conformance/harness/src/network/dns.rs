@@ -1,18 +1,19 @@
-//! A DNS server with a fixed table, for the processes on one host.
+//! A DNS server whose table a test can change, and which it can make slow or silent.
 
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
+use std::collections::VecDeque;
 use std::ffi::CString;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const RESOLVER: &str = "/etc/resolv.conf";
-/// How often the server checks whether it has to stop.
+/// How often the server checks whether it has to stop, or a delayed answer is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TYPE_A: u16 = 1;
 const TYPE_SRV: u16 = 33;
@@ -27,8 +28,15 @@ pub enum Record {
     Service(u16, &'static str),
 }
 
+struct Zone {
+    table: Vec<(&'static str, Record)>,
+    /// The time until a query is answered. `None` drops all queries.
+    delay: Option<Duration>,
+}
+
 /// A running DNS server. Dropping it stops the server.
 pub struct DnsServer {
+    zone: Arc<Mutex<Zone>>,
     stop: Arc<AtomicBool>,
     server: Option<JoinHandle<()>>,
     // The directory of the `resolv.conf` that is mounted over `/etc/resolv.conf`.
@@ -46,31 +54,44 @@ impl DnsServer {
     /// # Panics
     /// When the temporary directory can't be written.
     pub fn serve(table: Vec<(&'static str, Record)>) -> Result<Self, String> {
+        Self::serve_at(Ipv4Addr::LOCALHOST, table)
+    }
+
+    /// Like [`Self::serve`], at an address that the other hosts of a test network can reach.
+    ///
+    /// # Errors
+    /// As [`Self::serve`].
+    pub fn serve_at(address: Ipv4Addr, table: Vec<(&'static str, Record)>) -> Result<Self, String> {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let file = dir.path().join("resolv.conf");
-        std::fs::write(&file, "nameserver 127.0.0.1\n")
+        std::fs::write(&file, format!("nameserver {address}\n"))
             .expect("the temporary directory is writable");
         bind_mount(&file, Path::new(RESOLVER))?;
-        let socket = UdpSocket::bind("127.0.0.1:53").map_err(|error| error.to_string())?;
+        let socket = UdpSocket::bind((address, 53)).map_err(|error| error.to_string())?;
         let timeout = socket.set_read_timeout(Some(POLL_INTERVAL));
         timeout.expect("the timeout is not zero");
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let server = std::thread::spawn(move || {
-            let mut query = [0; 512];
-            while !stopped.load(Ordering::Relaxed) {
-                if let Ok((length, from)) = socket.recv_from(&mut query)
-                    && let Some(answer) = answer(&query[..length], &table)
-                {
-                    let _ = socket.send_to(&answer, from);
-                }
-            }
-        });
+        let delay = Some(Duration::ZERO);
+        let zone = Arc::new(Mutex::new(Zone { table, delay }));
+        let served = Arc::clone(&zone);
+        let server = std::thread::spawn(move || answer_queries(&socket, &served, &stopped));
         Ok(Self {
+            zone,
             stop,
             server: Some(server),
             _dir: dir,
         })
+    }
+
+    /// Replaces all records.
+    pub fn set_table(&self, table: Vec<(&'static str, Record)>) {
+        self.zone.lock().expect("no holder panics").table = table;
+    }
+
+    /// Delays the answers to later queries. With `None`, they get no answer.
+    pub fn set_delay(&self, delay: Option<Duration>) {
+        self.zone.lock().expect("no holder panics").delay = delay;
     }
 }
 
@@ -79,6 +100,21 @@ impl Drop for DnsServer {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(server) = self.server.take() {
             let _ = server.join();
+        }
+    }
+}
+
+fn answer_queries(socket: &UdpSocket, zone: &Mutex<Zone>, stop: &AtomicBool) {
+    let (mut query, mut delayed) = ([0; 512], VecDeque::new());
+    while !stop.load(Ordering::Relaxed) {
+        if let Ok((length, from)) = socket.recv_from(&mut query) {
+            let zone = zone.lock().expect("no holder panics");
+            if let Some((delay, answer)) = zone.delay.zip(answer(&query[..length], &zone.table)) {
+                delayed.push_back((Instant::now() + delay, answer, from));
+            }
+        }
+        while let Some((_, answer, to)) = delayed.pop_front_if(|it| it.0 <= Instant::now()) {
+            let _ = socket.send_to(&answer, to);
         }
     }
 }
