@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-previous=${STERNPOST_PREVIOUS_COMMIT:-d6c36144}
+previous=${STERNPOST_PREVIOUS_COMMIT:-628a3ba9}
 # `--chart DIR [COMMIT]` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
     git archive "${3:-$previous}" deploy | tar -x -C "$2"

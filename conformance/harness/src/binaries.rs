@@ -51,6 +51,16 @@ pub fn sternpost() -> PathBuf {
     existing(path, "make build")
 }
 
+/// The path of the previous release of Sternpost.
+///
+/// # Panics
+/// When `STERNPOST_PREVIOUS_BIN` is not set.
+#[must_use]
+pub fn previous_release() -> PathBuf {
+    let path = env::var_os("STERNPOST_PREVIOUS_BIN").map(PathBuf::from);
+    path.expect("set STERNPOST_PREVIOUS_BIN=$(scripts/previous-release.sh)")
+}
+
 /// The path of the reference server.
 ///
 /// # Panics

@@ -137,9 +137,6 @@ fn a_full_quota_for_events_leaves_the_rest_working() {
 #[test]
 fn the_api_server_goes_on_with_the_store_of_the_previous_release() {
     const OLD_OBJECTS: &str = "/api/v1/namespaces/old/configmaps";
-    let previous = std::env::var_os("STERNPOST_PREVIOUS_BIN");
-    let previous =
-        previous.expect("STERNPOST_PREVIOUS_BIN is the output of scripts/previous-release.sh");
     let data = tempfile::tempdir().expect("the temporary directory is writable");
     let plan = || {
         Plan::new(Kind::Sternpost)
@@ -153,7 +150,7 @@ fn the_api_server_goes_on_with_the_store_of_the_previous_release() {
         serde_json::from_str::<serde_json::Value>(&list).expect("it is JSON")["items"].take()
     };
 
-    let mut store = plan().program(previous.into()).start();
+    let mut store = plan().program(binaries::previous_release()).start();
     let server = api_server(&store);
     server.create("/api/v1/namespaces", r#"{"metadata":{"name":"old"}}"#);
     for number in 0..200 {

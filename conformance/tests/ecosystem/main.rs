@@ -6,6 +6,7 @@ mod chart_accepted;
 mod chart_upgrade;
 mod clients;
 mod kubernetes;
+mod kubernetes_upgrade;
 mod mixed;
 mod pprof;
 mod replacement;

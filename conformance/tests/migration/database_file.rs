@@ -1,7 +1,7 @@
 //! Tools look at `member/snap/db`. Every member has that file, and it never passes for a current
 //! database.
 
-use super::rolling_upgrade::{keep_feature_level, previous_release};
+use super::rolling_upgrade::keep_feature_level;
 use std::path::PathBuf;
 use sternpost_conformance::binaries;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
@@ -104,7 +104,7 @@ fn etcds_database_makes_way_at_the_first_write() {
 #[test]
 #[ignore = "long: make conformance"]
 fn the_previous_release_starts_next_to_a_placeholder() {
-    let (old, new) = (previous_release(), binaries::sternpost());
+    let (old, new) = (binaries::previous_release(), binaries::sternpost());
     let of_release = Plan::new(Kind::Sternpost, 1).program(old.clone());
     let of_etcd = || Plan::new(Kind::Etcd, 1);
     for (plan, programs) in [

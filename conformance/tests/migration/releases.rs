@@ -76,3 +76,8 @@ fn data_snapshot_and_backups_of_56154e20_open_whole() {
 fn data_snapshot_and_backups_of_d6c36144_open_whole() {
     assert_opens("d6c36144", &["snapshot.db", "backups"]);
 }
+
+#[test]
+fn data_snapshot_and_backups_of_628a3ba9_open_whole() {
+    assert_opens("628a3ba9", &["snapshot.db", "backups"]);
+}

@@ -2,17 +2,12 @@
 //! `STERNPOST_PREVIOUS_BIN` names that release's binary; `scripts/previous-release.sh` builds it.
 
 use futures_util::future::join_all;
-use std::{
-    ops::Range,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{ops::Range, path::Path, sync::Arc, time::Duration};
 use sternpost_conformance::{
-    binaries::{self, Kind},
+    binaries::{self, Kind, previous_release},
     client::Client,
     cluster::{Cluster, Plan},
-    wait,
+    command, wait,
 };
 use sternpost_proto::etcdserverpb as pb;
 use tokio::{
@@ -135,13 +130,13 @@ impl Load {
     }
 }
 
-pub fn previous_release() -> PathBuf {
-    let path = std::env::var_os("STERNPOST_PREVIOUS_BIN");
-    path.expect("set STERNPOST_PREVIOUS_BIN=$(scripts/previous-release.sh)")
-        .into()
+/// Whether the previous release is a build before 0.2.0, which lacks feature level 2 and etcd's rules.
+fn begins_at_level_one() -> bool {
+    let version = command::run(&previous_release(), &["--version"]).answer;
+    version.contains(" 0.1.0") || version.contains(" 0.2.0-dev")
 }
 
-/// Keeps the way back open. The previous release ignores the variable, but would refuse the flag.
+/// Keeps the way back open. Builds before 0.2.0 ignore the variable, but would refuse the flag.
 pub fn keep_feature_level(cluster: &mut Cluster, nth: usize) {
     let variable = "ETCD_STERNPOST_KEEP_FEATURE_LEVEL".to_owned();
     cluster.set_environment(nth, vec![(variable, "true".into())]);
@@ -173,7 +168,9 @@ async fn an_upgrade_and_the_way_back_lose_no_request() {
     load.roll(&mut cluster, &old).await;
     cluster.set_environment(0, Vec::new());
     load.roll(&mut cluster, &new).await;
-    wait_for_log(&cluster, 0..MEMBERS, "feature level has risen");
+    if begins_at_level_one() {
+        wait_for_log(&cluster, 0..MEMBERS, "feature level has risen");
+    }
     load.wait_for_puts().await;
     load.finish().await;
     println!("all members agree on {:?}", cluster.wait_equal().await);
@@ -246,7 +243,9 @@ async fn a_mixed_cluster_upgrades_its_sternpost_members_without_a_lost_request()
         drop(client);
         load.wait_for_puts().await;
     }
-    wait_for_log(&cluster, 0..2, RULES_BEGIN);
+    if begins_at_level_one() {
+        wait_for_log(&cluster, 0..2, RULES_BEGIN);
+    }
     load.wait_for_puts().await;
     load.finish().await;
     println!("all members agree on {:?}", cluster.wait_equal().await);
