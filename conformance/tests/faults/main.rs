@@ -14,6 +14,7 @@ mod older_copy;
 mod partitions;
 mod power;
 mod robustness;
+mod sick_member;
 mod space;
 mod stuck_leader;
 mod weather;
