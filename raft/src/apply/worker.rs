@@ -261,10 +261,47 @@ fn stored_entry(entry: &Entry, pending: &Forwarded) -> Result<StoredEntry, Fault
         EntryPayload::Membership(membership) => stored(membership.clone()),
         EntryPayload::EtcdChange(change) => stored(settled(&change.membership)),
     };
-    let is_awaited = matches!(&entry.payload, EntryPayload::Normal(data) if data.is_awaited() || pending.contains(data));
+    // A caller that has left has released the memory for its response, so none may be built.
+    let is_awaited = match &entry.payload {
+        EntryPayload::Normal(data) if data.is_awaited() => !data.is_abandoned(),
+        EntryPayload::Normal(data) => pending.is_awaited(data),
+        _ => false,
+    };
     Ok(StoredEntry {
         mark,
         payload,
         is_awaited,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Data, Reply, log_id};
+    use sternpost_proto::internal::Command;
+    use tokio::sync::oneshot;
+
+    #[test]
+    fn no_values_are_loaded_for_a_caller_that_has_left() {
+        let (sender, caller) = oneshot::channel();
+        let own = Data::propose(Command::default()).unwrap();
+        own.answer_to(Reply {
+            thread: 0,
+            sender,
+            _guard: None,
+        });
+        let pending = Forwarded::new(5);
+        pending.register(&own, 1).unwrap();
+        let forwarded = Data::from_encoded(pending.fenced(&own, 1));
+        let is_awaited = |data: &Data| {
+            let entry = Entry {
+                log_id: log_id(1, 1),
+                payload: EntryPayload::Normal(data.clone()),
+            };
+            stored_entry(&entry, &pending).unwrap().is_awaited
+        };
+        assert_eq!([&own, &forwarded].map(is_awaited), [true; 2]);
+        drop(caller);
+        assert_eq!([&own, &forwarded].map(is_awaited), [false; 2]);
+    }
 }

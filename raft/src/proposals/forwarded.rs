@@ -119,13 +119,16 @@ impl Forwarded {
     }
 
     /// Whether a request may be waiting for this entry.
-    pub(crate) fn contains(&self, entry: &Data) -> bool {
+    pub(crate) fn is_awaited(&self, entry: &Data) -> bool {
         let command = entry.command().ok();
         let header = command.as_ref().and_then(|it| it.header.as_ref());
-        !self.is_empty()
-            && header.is_some_and(|it| {
-                it.member_id == self.member && self.table.lock().sent.contains_key(&it.id)
-            })
+        let Some(header) = header.filter(|it| it.member_id == self.member && !self.is_empty())
+        else {
+            return false;
+        };
+        let table = self.table.lock();
+        let sent = table.sent.get(&header.id);
+        sent.is_some_and(|sent| !sent.data.is_abandoned())
     }
 
     /// Finds the request that is waiting for this entry. Returns the request's reply channel and
