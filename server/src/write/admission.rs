@@ -75,6 +75,12 @@ impl WriteAdmission {
         }
     }
 
+    /// The weight of the writes that have a slot.
+    #[cfg(test)]
+    pub fn weight_in_flight(&self) -> u64 {
+        self.writes.used()
+    }
+
     /// Waits until a write may be proposed. The caller has checked the quota, as etcd does first.
     pub async fn admit(&self, actor: &Actor, mut demand: Demand) -> Result<Ticket<'_>, ApiError> {
         demand

@@ -22,7 +22,7 @@ async fn filled() -> TestServer {
     server
 }
 
-fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
+pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     let operations = requests
         .into_iter()
         .map(|it| pb::RequestOp { request: Some(it) });

@@ -1,5 +1,6 @@
 //! Tests the gRPC services on a real node, through generated clients and without a network.
 
+mod abandoned;
 mod advisories;
 mod auth;
 mod cluster;
@@ -21,6 +22,7 @@ use crate::{
     rpc::{ResponseBody, RpcServer, SlowCallLog},
     services::Services,
 };
+use abandoned::ApplyGate;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{
     convert::Infallible,
@@ -72,6 +74,7 @@ pub(crate) struct TestServer {
     election: ElectionClient<Port>,
     /// Cancelled to stop the client port.
     stopping: CancellationToken,
+    apply_gate: Arc<ApplyGate>,
     _directory: Arc<TempDir>,
 }
 
@@ -115,12 +118,14 @@ impl tower::Service<http::Request<tonic::body::Body>> for Port {
     }
 }
 
-/// Observer that records metrics, and fails the test if the node fails.
-struct Panics(Metrics);
+/// Observer that records metrics, waits at the gate, and fails the test if the node fails.
+#[derive(Default)]
+struct Panics(Metrics, Arc<ApplyGate>);
 
 impl Observer for Panics {
     fn chunk_applied(&self, entries: &[Entry], outcomes: &[Applied], took: Duration) {
         self.0.chunk_applied(entries, outcomes, took);
+        self.1.pass();
     }
 
     fn fatal(&self, text: &str) {
@@ -149,12 +154,7 @@ fn founder(id: u64) -> Node {
 }
 
 /// Options for opening an initial member.
-fn options(
-    directory: &Path,
-    config: &Config,
-    members: Vec<Node>,
-    metrics: &Metrics,
-) -> NodeOptions {
+fn options(directory: &Path, config: &Config, members: Vec<Node>, observer: Panics) -> NodeOptions {
     NodeOptions {
         wal_dir: directory.join("wal"),
         storage: StorageOptions::at(directory.join("state")),
@@ -173,7 +173,7 @@ fn options(
         compaction_sleep: Duration::ZERO,
         append_guard: None,
         transport: Arc::new(NoTransport),
-        observer: Arc::new(Panics(metrics.clone())),
+        observer: Arc::new(observer),
     }
 }
 
@@ -242,7 +242,9 @@ impl TestServer {
 
     fn founded(directory: Arc<TempDir>, config: Config, members: Vec<Node>) -> Self {
         let (metrics, standing) = (Metrics::default(), Arc::default());
-        let options = options(directory.path(), &config, members, &metrics);
+        let apply_gate = Arc::<ApplyGate>::default();
+        let observer = Panics(metrics.clone(), apply_gate.clone());
+        let options = options(directory.path(), &config, members, observer);
         let node = RaftNode::open(options).unwrap();
         let members = GrpcTransport::plain(config.election_timeout);
         let tokens = Tokens::load(&config).unwrap();
@@ -260,6 +262,7 @@ impl TestServer {
             member: services.member.clone(),
             services,
             stopping,
+            apply_gate,
             _directory: directory,
         }
     }

@@ -235,6 +235,40 @@ async fn no_gap_and_no_repetition_while_others_write() {
     server.stop().await;
 }
 
+/// A watch that is far behind doesn't read the history up to the next change of its keys.
+#[tokio::test]
+async fn a_watch_that_skips_a_quiet_stretch_gets_the_very_next_event() {
+    // More than two turns read.
+    const QUIET_REVISIONS: usize = 2010;
+    let mut server = TestServer::start().await;
+    let mut written = Vec::new();
+    let quiet = vec!["other"; QUIET_REVISIONS];
+    for key in [&["a"][..], &quiet, &["a", "b", "a", "c"]].concat() {
+        written.push((key, revision(&server.put(key, "").await.unwrap().header)));
+    }
+    // The watches start at the event before the stretch, or just after it.
+    for (start, first, end) in [(0, "a", "b"), (1, "a", ""), (0, "b", "d"), (0, "c", "")] {
+        let mut test_stream = server.watch().await;
+        let create = pb::WatchCreateRequest {
+            range_end: end.into(),
+            start_revision: written[start].1,
+            ..key(first)
+        };
+        test_stream.create(create).await;
+        let expected: Vec<i64> = written[start..]
+            .iter()
+            .filter(|(key, _)| *key == first || (first..end).contains(key))
+            .map(|(_, revision)| *revision)
+            .collect();
+        let mut received = Vec::new();
+        while received.last() < expected.last() {
+            received.extend(mod_revisions(&test_stream.next().await.unwrap().events));
+        }
+        assert_eq!(received, expected, "{first}..{end}");
+    }
+    server.stop().await;
+}
+
 #[tokio::test]
 async fn ten_thousand_watches_on_one_stream() {
     const WATCHES: i64 = 10_000;
@@ -402,7 +436,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
         directory.path(),
         &config(),
         members,
-        &Metrics::default(),
+        Panics::default(),
     ))
     .unwrap();
     let hub_options = HubOptions {

@@ -1,6 +1,7 @@
 use super::*;
 use crate::{
     backend::{Backend, Memory, WriteBatch},
+    fixture::{Store, put_op, success, text},
     mvcc::{
         metered::{Metered, Reads},
         overlay::Overlay,
@@ -417,4 +418,54 @@ fn a_count_scans_the_cheaper_side_of_a_block() {
     assert!(most.rows < 50, "{most:?}");
     let few = live.reads_of_count(&key(200), &key(220));
     assert_eq!((few.scans, few.rows), (1, 20));
+}
+
+/// A list at an old revision looks for deleted keys only if the table suspects one. The search of
+/// the table is limited, and giving up must count as a suspicion.
+#[test]
+fn a_deletion_is_suspected_however_many_blocks_away_it_is() {
+    let last = 2 * LOOKAHEAD_BLOCKS_MAX as u32;
+    let mut live = Fixture::with_blocks(&vec![1; last as usize + 2]);
+    live.counts.loaded_at(1);
+    live.delete(&key(last));
+    let table = live.counts.table();
+    for first in 0..=last {
+        for until in [None, Some(&key(last + 1)[..])] {
+            assert!(table.may_have_lost_keys(&key(first), until, 1), "{first}");
+        }
+    }
+}
+
+#[test]
+fn no_deletion_is_suspected_in_other_blocks_or_at_its_own_revision() {
+    let mut live = Fixture::with_blocks(&[10; 5]);
+    live.counts.loaded_at(1);
+    live.delete(&key(25));
+    for (from, until, revision, expected) in [
+        (0, 19, 1, false),
+        (30, 49, 1, false),
+        (0, 26, 1, true),
+        (0, 49, 2, false),
+        // The deletions before the table was loaded are unknown.
+        (0, 19, 0, true),
+    ] {
+        let table = live.counts.table();
+        let found = table.may_have_lost_keys(&key(from), Some(&key(until)), revision);
+        assert_eq!(found, expected, "{from}..{until} at {revision}");
+    }
+}
+
+#[test]
+fn a_list_at_an_old_revision_finds_a_deleted_key_beyond_the_lookahead() {
+    let keys = (LOOKAHEAD_BLOCKS_MAX as u32 + 8) * BLOCK_KEYS_TARGET as u32;
+    let mut store = Store::memory();
+    let puts = (0..keys).map(|number| put_op(&text(&key(number)), ""));
+    store.txn(success(puts.collect())).unwrap();
+    let (revision, last) = (store.view().revision(), text(&key(keys - 1)));
+    store.delete(&last, "");
+    let blocks = blocks(store.view().source().counts.unwrap());
+    assert!(blocks.len() > LOOKAHEAD_BLOCKS_MAX + 1);
+    let listed = store.list("/", "0", revision);
+    assert_eq!(listed.len(), keys as usize);
+    assert_eq!(listed[listed.len() - 1].0, last);
 }
