@@ -31,6 +31,10 @@ use tokio::{
 /// has those entries.
 const LEADERLESS_ELECTIONS: u32 = 5;
 
+/// A late tick counts as up to this many. The timer then keeps its pace on a busy host, but a freeze
+/// doesn't use it up.
+const STEP_TICKS_MAX: u32 = 3;
+
 /// The task that starts elections.
 pub(crate) struct ElectionTimer {
     pub(crate) context: Context,
@@ -66,10 +70,11 @@ impl ElectionTimer {
         }
         let (mut votes, mut had_leader) = (0, Instant::now());
         loop {
-            let step = left.min(timing.tick());
-            sleep(step).await;
-            left -= step;
+            let begun = Instant::now();
+            sleep(left.min(timing.tick())).await;
             let now = self.vote_state().await?;
+            let step = begun.elapsed().min(STEP_TICKS_MAX * timing.tick());
+            left = left.saturating_sub(step);
             if self.leadership.borrow().leader.is_some() {
                 had_leader = Instant::now();
             }
@@ -80,7 +85,8 @@ impl ElectionTimer {
                     true => 0,
                     false => votes + u32::from(now.vote != last.vote),
                 };
-                let passed = now.renewed.map_or(step, |at| at.elapsed().min(step));
+                let passed = now.renewed.map_or(step, |at| at.elapsed());
+                let passed = passed.min(timing.tick());
                 left = timing.after_vote(votes) + self.turn(now.vote) - passed;
             } else if !may_campaign {
                 left = left.max(self.turn(now.vote));

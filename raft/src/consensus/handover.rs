@@ -140,7 +140,7 @@ impl LeaderOps {
         accepts: impl Fn(u64) -> bool,
     ) -> Result<Option<u64>, TransferError> {
         let progress = self.progress();
-        let mut successors = progress.successors(self.context.election_timeout);
+        let mut successors = progress.successors(self.context.timing().confirmation_age());
         successors.retain(|id| accepts(*id));
         let is_ready = |id: &u64| self.is_ready(&progress, *id, begun);
         if let Some(last) = last {

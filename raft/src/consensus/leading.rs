@@ -48,9 +48,9 @@ pub struct MemberProgress {
 }
 
 impl MemberProgress {
-    /// Whether the member has responded within an election timeout.
-    pub(super) fn is_responsive(&self, election_timeout: Duration) -> bool {
-        self.heard_ago.is_some_and(|ago| ago < election_timeout)
+    /// Whether the member has answered a request that is younger than `age_max`.
+    pub(super) fn is_responsive(&self, age_max: Duration) -> bool {
+        self.heard_ago.is_some_and(|ago| ago < age_max)
     }
 }
 
@@ -64,9 +64,9 @@ impl Progress {
 
     /// The voters that can take over the leadership, the best one first: intact data counts most,
     /// then disk space, the priority, the length of the log, and the age of the last response.
-    pub(super) fn successors(&self, election_timeout: Duration) -> Vec<u64> {
+    pub(super) fn successors(&self, age_max: Duration) -> Vec<u64> {
         let is_fit = |it: &MemberProgress| {
-            it.is_voter && !it.is_stuck && !it.is_stopping && it.is_responsive(election_timeout)
+            it.is_voter && !it.is_stuck && !it.is_stopping && it.is_responsive(age_max)
         };
         let mut fit: Vec<_> = self.members.iter().filter(|(_, it)| is_fit(it)).collect();
         fit.sort_by_key(|(_, it)| {

@@ -5,7 +5,7 @@ use crate::{
     proposals::Forwarded,
     types::{Data, ProposeError, TypeConfig},
 };
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use openraft::{
     async_runtime::watch::WatchReceiver as _, metrics::RaftServerMetrics,
     type_config::alias::WatchReceiverOf,
@@ -57,14 +57,7 @@ impl ForwardSession {
             node.peer_urls.clone()
         };
         let channel = peers.channel(leader, &urls, Purpose::Proposals);
-        let (outbox, mut queued) = mpsc::channel(OUTBOX_MAX);
-        // A command in the outbox counts as sent, and would be lost if no connection can be made. So
-        // the outbox is full until the transport asks for the first message.
-        let mut blocking: Vec<_> = from_fn(|| outbox.clone().try_reserve_owned().ok()).collect();
-        let outgoing = stream::poll_fn(move |context| {
-            blocking.clear();
-            queued.poll_recv(context)
-        });
+        let (outbox, outgoing) = outbox();
         let opening = async move { channel.propose(Box::pin(outgoing)).await };
         Some(Self {
             leader,
@@ -77,6 +70,18 @@ impl ForwardSession {
 
 type Refusals = Incoming<'static, ForwardedRefusals>;
 type Outbox = mpsc::Sender<ForwardedProposals>;
+
+/// A command in the outbox counts as sent, and would be lost if no connection can be made. So the
+/// outbox is full until the transport asks for the first message.
+fn outbox() -> (Outbox, impl Stream<Item = ForwardedProposals>) {
+    let (outbox, mut queued) = mpsc::channel(OUTBOX_MAX);
+    let mut blocking: Vec<_> = from_fn(|| outbox.clone().try_reserve_owned().ok()).collect();
+    let outgoing = stream::poll_fn(move |context| {
+        blocking.clear();
+        queued.poll_recv(context)
+    });
+    (outbox, outgoing)
+}
 
 /// Both directions of a session, if there is one, so that a task can wait for either.
 pub(super) fn sides(
@@ -147,4 +152,19 @@ pub(super) fn send(
         permit.send(ForwardedProposals { term, proposals });
     }
     refused
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+
+    #[test]
+    fn no_command_is_taken_before_there_is_a_connection() {
+        let has_room = |outbox| reserve(Some(outbox)).now_or_never().is_some();
+        let ((connected, mut outgoing), (failed, _)) = (outbox(), outbox());
+        assert!(!has_room(&connected) && !has_room(&failed));
+        assert!(outgoing.next().now_or_never().is_none());
+        assert!(has_room(&connected));
+    }
 }

@@ -3,6 +3,7 @@
 
 use super::{
     acknowledged::{self, Acknowledgements},
+    backing::Backing,
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
     candidacy::Candidacy,
     codec::{Convert, transfer_to_message},
@@ -22,7 +23,7 @@ use crate::{
     status::{FaultReporter, NodeCounters},
     transfer::Receiver,
     types::{
-        Acknowledged, Identity, Leadership, LogId, ReadIndexError, TypeConfig, Vote,
+        Acknowledged, Identity, Leadership, LogId, ReadIndexError, Timing, TypeConfig, Vote,
         codec::{log_id_from_message, log_id_to_message, vote_from_message, vote_to_message},
         membership::is_removed,
     },
@@ -45,8 +46,7 @@ pub struct Endpoint {
     /// Notified on each heartbeat, so that append responses that were held back (see
     /// `deferred_acks`) are sent.
     heartbeat: Arc<Notify>,
-    /// Has a receiver for each vote that is being cast.
-    voting: watch::Sender<()>,
+    backing: Arc<Backing>,
 }
 
 /// The parts of the node that an endpoint uses.
@@ -136,9 +136,9 @@ fn own_vote<'a>(vote: Option<&'a pb::Vote>, caller: &Caller) -> Result<&'a pb::V
 impl Endpoint {
     pub(crate) fn new(parts: EndpointParts) -> Self {
         Self {
+            backing: Arc::new(Backing::new(Timing::new(parts.disks.election_timeout))),
             parts: Arc::new(parts),
             heartbeat: Arc::default(),
-            voting: watch::Sender::default(),
         }
     }
 
@@ -328,18 +328,23 @@ impl Endpoint {
             ));
         }
         let answer = if pre_vote {
-            // openraft would answer it before the vote, and the next term would void that vote.
-            if self.voting.receiver_count() > 0 {
-                return Err(PeerError::Refused("the member is syncing a vote".into()));
-            }
-            self.parts.raft.pre_vote(request).await
+            // openraft would answer it before a vote that is being synced, which the next term voids.
+            let is_late = self.backing.is_voting();
+            let mut answer = self.parts.raft.pre_vote(request).await.map_err(fatal)?;
+            answer.vote_granted =
+                answer.vote_granted && !is_late && self.backing.grant_pre_vote(caller.from, term);
+            answer
         } else {
-            let _voting = self.voting.subscribe();
-            self.parts.raft.vote(request).await
+            let _voting = self.backing.begin_vote();
+            let answer = self.parts.raft.vote(request).await.map_err(fatal)?;
+            if answer.vote_granted {
+                self.backing.back(caller.from, term);
+            }
+            answer
         };
         Ok(pb::VoteResponse {
             etcd_term: self.parts.takeover.etcd_term(),
-            ..answer.map_err(fatal)?.to_message()
+            ..answer.to_message()
         })
     }
 

@@ -8,7 +8,7 @@
 //!   requests; `client`, `link` and `dial` make the connections. `repeated` keeps a stream for
 //!   frequent calls, and `ask` repeats those that get no answer.
 //! - Server side: `service` and `endpoint`. `deferred_acks` defers some acknowledgements. `propose`
-//!   and `read_index` answer requests from followers.
+//!   and `read_index` answer requests from followers. `backing` limits pre-votes.
 //! - Encoding: `codec`, `caller`, `errors`.
 //! - `leader_contact`: when the leader last sent a message. `lag`: how far a member may lag before
 //!   it gets a snapshot.
@@ -20,6 +20,7 @@
 
 pub(crate) mod acknowledged;
 mod ask;
+mod backing;
 mod caller;
 mod candidacy;
 mod client;

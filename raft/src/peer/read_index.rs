@@ -6,7 +6,7 @@ use crate::{
     types::{LogId, ReadIndexError, Timing, TypeConfig, Vote},
 };
 use openraft::{
-    ReadPolicy, ServerState,
+    RaftState, ReadPolicy, ServerState,
     errors::{Fatal, LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
@@ -24,7 +24,7 @@ pub(crate) async fn read_position(raft: &Raft) -> Result<Option<LogId>, ReadInde
 
 /// This member's vote, with every change before this call. openraft's metrics may lag behind.
 pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>> {
-    raft.with_raft_state(|state| *state.vote_ref()).await
+    from_state(raft, |state| *state.vote_ref()).await
 }
 
 /// Returns the read index if this member leads, and is a quorum together with `follower`, which had
@@ -33,7 +33,7 @@ pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>>
 /// A later leader needs the vote of one of the two. Neither had given it when the reads began, so
 /// no later leader had acknowledged a write by then. A round of heartbeats proves no more.
 pub(super) async fn position_confirmed_by(raft: &Raft, follower: u64, vote: Vote) -> Option<LogId> {
-    let confirmed = raft.with_raft_state(move |state| {
+    let confirmed = from_state(raft, move |state| {
         let (committed, members) = (*state.local_committed()?, &state.membership_state);
         let leads = state.server_state == ServerState::Leader && *state.vote_ref() == vote;
         // Until an entry of its term is committed, a leader may not know all earlier commits.
@@ -47,6 +47,17 @@ pub(super) async fn position_confirmed_by(raft: &Raft, follower: u64, vote: Vote
         (leads && is_settled && voters.iter().all(is_majority)).then_some(committed)
     });
     confirmed.await.ok()?
+}
+
+/// Like openraft's `with_raft_state`, which logs an error for each call that is cancelled.
+async fn from_state<T: Send + 'static>(
+    raft: &Raft,
+    read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
+) -> Result<T, Fatal<TypeConfig>> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    let asked = raft.external_request(|state| drop(sender.send(read(state))));
+    asked.await?;
+    result.await.map_err(|_| Fatal::Stopped)
 }
 
 /// A round may take two round trips, because its heartbeats wait for the answers to earlier ones.

@@ -88,7 +88,7 @@ impl Timing {
         self.percent(CAMPAIGN_AGAIN)
     }
 
-    /// A leader that was frozen for this long needs a new confirmation before it acts again.
+    /// An answered heartbeat that was sent longer ago says nothing about the present.
     pub(crate) fn confirmation_age(self) -> Duration {
         self.percent(CONFIRMATION_AGE)
     }

@@ -31,7 +31,10 @@ impl World {
         if !learners.is_empty() {
             possible.extend(["promote", "promote"]);
         }
-        if voters.len() > 1 {
+        // By etcd's rule, the last of two voters is stranded if it crashes before it has synced that
+        // the removal of the other is committed. Slow syncs make that likely.
+        let may_strand = self.plan.is_mixed && self.plan.weather.is_some();
+        if voters.len() > 1 && !may_strand {
             possible.push("remove");
         }
         if possible.is_empty() {

@@ -144,7 +144,10 @@ impl World {
         let detected = self.members.get(&id).is_some_and(was_detected);
         let removed = !self.members.contains_key(&id);
         let is_over = match self.members.get(&id) {
-            Some(member) if !detected => has_caught_up(member, before),
+            // A request for a vote that is still in flight can reveal a later term than `before`.
+            Some(member) if !detected => {
+                self.now > since + STARTS_WITHIN && has_caught_up(member, before)
+            }
             _ => removed,
         };
         if is_over {

@@ -117,7 +117,7 @@ fn late_vote(world: &mut World) -> Checked {
     let term = |world: &World| world.members[&2].node().map_or(0, |node| node.term());
     let before = term(world);
     // The stall hits the voter, which has the second turn.
-    let voter = if before % 2 == 0 { 3 } else { 2 };
+    let voter = if before.is_multiple_of(2) { 3 } else { 2 };
     world.members[&voter]
         .stuck
         .log
@@ -130,12 +130,17 @@ fn late_vote(world: &mut World) -> Checked {
     }
 }
 
-/// An idle leader stays while its heartbeats are answered, even after 0.85 election timeouts.
+/// An idle leader stays while its heartbeats are answered, even after 0.85 election timeouts, and
+/// hands over when it stops.
 fn distant_followers(world: &mut World) -> Checked {
     world.begin_with_leader(1)?;
     world.quiet = true;
     world.net.with(|inner| inner.wire.delay_min = 425_000);
-    world.expect_no_change(10 * SECOND)
+    world.expect_no_change(10 * SECOND)?;
+    world.shut_down(1);
+    world.expect_leader(&[2, 3], 6 * SECOND)?;
+    world.kill(1);
+    Ok(())
 }
 
 /// The second leader doesn't choose the first, which responded a moment ago.

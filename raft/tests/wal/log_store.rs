@@ -185,6 +185,10 @@ fn the_result_of_an_election_becomes_durable_with_the_next_entry() {
         log.save_vote(&Vote::new(2, 2)).await.unwrap();
         log.save_vote(&Vote::new_committed(2, 3)).await.unwrap();
         assert_eq!(durable_vote(), Some(Vote::new_committed(2, 3)));
+        // Offline commands save the same vote again to sync their earlier records.
+        log.save_committed(Some(log_id(1, 0))).await.unwrap();
+        log.save_vote(&Vote::new_committed(2, 3)).await.unwrap();
+        assert_eq!(after_power_cut(&files).1.committed, Some(log_id(1, 0)));
     });
 }
 
