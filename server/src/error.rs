@@ -283,12 +283,17 @@ pub fn last_storage_fault() -> Option<Instant> {
     *LAST_STORAGE_FAULT.lock()
 }
 
+/// Records that a request fails because stored data can't be read, and returns its error.
+pub fn storage_fault() -> ApiError {
+    *LAST_STORAGE_FAULT.lock() = Some(Instant::now());
+    ApiError::StorageFault
+}
+
 impl From<Fault> for ApiError {
     /// Logs the fault; the client only gets the generic [`ApiError::StorageFault`].
     fn from(fault: Fault) -> Self {
         tracing::error!(error = %fault, "storage: cannot read stored data; the request fails");
-        *LAST_STORAGE_FAULT.lock() = Some(Instant::now());
-        Self::StorageFault
+        storage_fault()
     }
 }
 

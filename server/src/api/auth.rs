@@ -221,6 +221,11 @@ async fn authenticate(
     _: Actor,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
+    // An operator needs a login to repair a full member, so it is shed only if it would hang.
+    let member = &services.member;
+    if member.shedding.is_behind() || member.node.stuck().is_some() {
+        member.shedding.check()?;
+    }
     let user = request.name.clone();
     let login = Box::pin(login(&services, request)).await;
     if let Err(error) = &login

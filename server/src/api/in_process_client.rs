@@ -14,6 +14,7 @@ use sternpost_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     mvccpb,
 };
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 /// The TTL of the lease that is granted if a Lock or Election request names no lease, as in etcd.
@@ -28,12 +29,23 @@ const ETCD_ERROR_PREFIX: &str = "etcdserver: ";
 pub struct InProcessClient {
     services: Arc<Services>,
     actor: Actor,
+    shed: CancellationToken,
 }
 
 impl InProcessClient {
     /// Acts on behalf of `actor`.
     pub fn new(services: Arc<Services>, actor: Actor) -> Self {
-        Self { services, actor }
+        let shed = services.member.shedding.begun();
+        Self {
+            services,
+            actor,
+            shed,
+        }
+    }
+
+    /// Whether this member has sent the client to another one.
+    pub fn is_shed(&self) -> bool {
+        self.shed.is_cancelled()
     }
 
     /// Returns the given lease, or grants a new one if `given` is 0.

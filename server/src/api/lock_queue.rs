@@ -237,6 +237,8 @@ impl LeaveOnDrop {
 
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
+        // The client adopts the key on another member, and a late deletion would take its lock away.
+        self.0.take_if(|entry| entry.caller.is_shed());
         // If there is no Tokio runtime, the process is exiting. The key then remains until its
         // lease expires.
         if let (Some(entry), Ok(runtime)) = (self.0.take(), Handle::try_current()) {

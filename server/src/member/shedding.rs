@@ -40,6 +40,11 @@ impl Shedding {
         self.is_active.load(Relaxed)
     }
 
+    /// Whether they are refused because this member lacks the others' entries.
+    pub fn is_behind(&self) -> bool {
+        self.state.lock().0 == Some(Unfit::Behind)
+    }
+
     /// Refuses such a call. It must have had no effect yet, because clients repeat it.
     pub fn check(&self) -> Result<(), ApiError> {
         match self.is_active() {

@@ -276,7 +276,7 @@ impl RpcServer {
         if self.admission.is_learner() && !policy::is_for_learners(&method.path) {
             return Err(ApiError::NotSupportedForLearner.into());
         }
-        if self.sheds(&method.path) && !policy::may_be_serializable(&method.path) {
+        if self.sheds(&method.path) && !policy::sheds_in_handler(&method.path) {
             return Err(ApiError::UseAnotherMember.into());
         }
         headers::count_client(&self.metrics, method, headers)?;

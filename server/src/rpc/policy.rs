@@ -58,11 +58,13 @@ pub fn needs_cluster(path: &str) -> bool {
     path == "/etcdserverpb.Maintenance/Alarm" || !local.iter().any(|it| path.starts_with(it))
 }
 
-/// Whether the request says if the local state is enough. The handler then checks for shedding.
-pub fn may_be_serializable(path: &str) -> bool {
+/// Whether a member that sheds its clients serves some of these calls. The handler then decides.
+pub fn sheds_in_handler(path: &str) -> bool {
     matches!(
         path,
-        "/etcdserverpb.KV/Range" | "/etcdserverpb.Cluster/MemberList"
+        "/etcdserverpb.KV/Range"
+            | "/etcdserverpb.Cluster/MemberList"
+            | "/etcdserverpb.Auth/Authenticate"
     )
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the Lock and Election services.
 
 use super::{TIMEOUT, TestServer, assert_refused, from, point, revision};
-use crate::error::ApiError;
+use crate::{error::ApiError, member::Unfit};
 use std::time::Duration;
 use sternpost_proto::{
     etcdserverpb as etcd,
@@ -119,6 +119,25 @@ async fn cancelled_waiter_leaves_the_queue() {
     server.unlock("jobs/3").await;
     server.unlock("jobs/1").await;
     assert_refused(done(third).await, ApiError::SessionExpired);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_waiter_that_is_sent_to_another_member_keeps_its_place() {
+    let mut server = TestServer::start().await;
+    for id in [1, 2] {
+        server.granted(id).await;
+    }
+    done(server.locking(1)).await.unwrap();
+    let second = server.locking(2);
+    server.keys(2).await;
+    server.member.shedding.set(Some(Unfit::Full));
+    assert_eq!(done(second).await.unwrap_err().code(), Code::Unavailable);
+    server.member.shedding.set(None);
+    // A deletion would be in the log before the second of these writes.
+    server.unlock("jobs/1").await;
+    server.unlock("jobs/1").await;
+    assert_eq!(server.range(point("jobs/2")).await.unwrap().count, 1);
     server.stop().await;
 }
 
