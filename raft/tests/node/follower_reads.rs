@@ -93,13 +93,17 @@ async fn a_leader_that_has_not_committed_yet_gives_no_stale_read_index() {
     let asked = timeout(TIMEOUT, async {
         hand_over(&node, &others).await;
         until(|| others.0.appends.load(Relaxed) > 0).await;
-        let request = pb::ReadIndexRequest { vote: leader(1, 2) };
-        node.endpoint().read_index(&caller(FOLLOWER), request).await
+        let (endpoint, caller) = (node.endpoint(), caller(FOLLOWER));
+        let ask = |vote| endpoint.read_index(&caller, pb::ReadIndexRequest { vote });
+        // A request may also carry the vote for the old leader.
+        [ask(leader(1, 2)).await, ask(leader(OLD_LEADER, 1)).await]
     });
-    let answer = asked.await;
+    let answers = asked.await;
     let applied = value_of(&node, "key");
     stop(&node).await;
-    let read = answer.unwrap().unwrap().read.expect("a quorum confirms");
     assert_eq!(applied.unwrap(), "stale", "nothing more was committed");
-    assert!(read.index >= ACKNOWLEDGED, "{read:?}");
+    for answer in answers.unwrap() {
+        let read = answer.unwrap().read.expect("a quorum confirms");
+        assert!(read.index >= ACKNOWLEDGED, "{read:?}");
+    }
 }

@@ -208,3 +208,18 @@ async fn a_follower_confirms_the_leader_only_in_its_term_and_as_part_of_a_quorum
     assert!(!answers_without_heartbeats(&cluster, Asked::Normally).await);
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn neither_of_two_voters_confirms_a_read_without_the_other() {
+    let mut cluster = with_timeout(Cluster::start(2)).await;
+    let follower = cluster.follower(with_timeout(cluster.leader()).await);
+    cluster.links.isolate(follower);
+    let read = cluster.node(follower).read_index();
+    assert_ne!(timeout(EARLY_READS * EARLY_READ, read).await, Ok(Ok(())));
+    cluster.links.heal();
+    cluster.stop_all().await;
+
+    let mut cluster = with_timeout(Cluster::start(2)).await;
+    assert!(!answers_without_heartbeats(&cluster, Asked::ByNonVoter).await);
+    cluster.stop_all().await;
+}

@@ -13,6 +13,12 @@ pub struct Flow {
 }
 
 impl Flow {
+    /// The only flow of a client.
+    #[cfg(test)]
+    pub fn of_client(client: u64) -> Self {
+        Self { client, lane: 0 }
+    }
+
     /// The flow of a request whose first key is `key`.
     pub fn of(member: &Member, actor: &Actor, key: &[u8]) -> Self {
         let Actor::Client(client) = actor else {

@@ -306,3 +306,6 @@ pub fn ranges(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RangeReques
 fn is_serializable(request: &pb::TxnRequest) -> bool {
     ranges(request).all(|range| range.serializable)
 }
+
+#[cfg(test)]
+mod tests;

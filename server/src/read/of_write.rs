@@ -226,4 +226,20 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_deletion_is_measured_only_if_it_returns_a_range() {
+        for (range_end, prev_kv, ranges) in [("l", true, 1), ("l", false, 0), ("", true, 0)] {
+            let delete = pb::DeleteRangeRequest {
+                key: "k".into(),
+                range_end: range_end.into(),
+                prev_kv,
+            };
+            assert_eq!(
+                returned_by_delete(&delete).ranges.len(),
+                ranges,
+                "{delete:?}"
+            );
+        }
+    }
 }

@@ -175,4 +175,25 @@ mod tests {
         );
         assert_eq!(memory.response_bytes_max(&other), usize::MAX);
     }
+
+    #[test]
+    fn responses_are_limited_once_unsent_events_hold_half_of_the_budget() {
+        const MIB: usize = 1 << 20;
+        for (unsent, own, requests, expected) in [
+            (31, 31, 64, usize::MAX),
+            (32, 31, 0, usize::MAX),
+            (32, 32, 0, 128 << 10),
+            (48, 1, 64, 64 << 10),
+            (64, 0, 64, 32 << 10),
+            (64, 1, 64, 4 << 10),
+        ] {
+            let budget = MemoryBudget::with(64 * MIB as u64);
+            let (memory, connection) = (QueueMemory::new(&budget), budget.account());
+            let _unsent = memory.account.charge(unsent * MIB);
+            let _own = connection.mark_unsent(crate::memory::UnsentKind::Stream, own * MIB);
+            let _requests = budget.account().charge(requests * MIB);
+            let found = memory.response_bytes_max(&connection);
+            assert_eq!(found, expected, "{unsent}, {own}, {requests}");
+        }
+    }
 }

@@ -1,11 +1,18 @@
 //! Tests requests whose responses have to wait for memory, or can never get it.
 
 use super::*;
-use crate::rpc::tests::frame;
+use crate::{
+    actor::{Actor, Client},
+    read::of_write::returned_by_txn,
+    rpc::tests::frame,
+};
 use futures_util::{TryStreamExt as _, future::try_join_all};
 use http_body_util::BodyExt as _;
 use prost::Message as _;
-use sternpost_proto::etcdserverpb::request_op::Request;
+use sternpost_proto::{
+    etcdserverpb::{range_request::SortTarget, request_op::Request},
+    mvccpb::KeyValue,
+};
 
 /// A member with 40 MB of values, whose responses may have 32 MiB.
 async fn filled() -> TestServer {
@@ -115,5 +122,43 @@ async fn a_paused_range_stream_does_not_delay_the_largest_list() {
     let list = tokio::time::timeout(TIMEOUT, server.range(from("k07"))).await;
     assert_eq!(list.unwrap().unwrap().kvs.len(), 33);
     drop(paused);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_write_reserves_twice_the_memory_of_the_keys_and_values_that_it_loads() {
+    const KEYS: usize = 200;
+    let mut server = TestServer::start().await;
+    for number in 0..KEYS {
+        server
+            .put(&format!("k{number}"), &"v".repeat(1000))
+            .await
+            .unwrap();
+    }
+    let loaded =
+        server.range(from("k")).await.unwrap().encoded_len() + KEYS * size_of::<KeyValue>();
+    let actor = Actor::Client(Client {
+        credentials: None,
+        connection: Port::new(&server.services, &server.stopping).1,
+        by_gateway: false,
+        audit: None,
+        meter: None,
+    });
+    for (keys_only, sort_target, expected) in [
+        (false, SortTarget::Key, 2 * loaded..2 * loaded + 1000),
+        (true, SortTarget::Value, 2 * loaded..2 * loaded + 1000),
+        // A small response needs no reservation.
+        (true, SortTarget::Key, 0..1),
+    ] {
+        let request = txn([Request::RequestRange(pb::RangeRequest {
+            keys_only,
+            sort_target: sort_target.into(),
+            ..from("k")
+        })]);
+        let reader = &server.services.reader;
+        let reserved = reader.reserve_for_write(&actor, returned_by_txn(&request));
+        let bytes = reserved.await.unwrap().map_or(0, |it| it.bytes());
+        assert!(expected.contains(&bytes), "{bytes} is not in {expected:?}");
+    }
     server.stop().await;
 }

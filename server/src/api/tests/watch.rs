@@ -477,3 +477,19 @@ async fn prolonged_leader_absence_is_signalled() {
     server.leaderless().await;
     server.stop().await;
 }
+
+/// The watchdog closes stalled connections by this number.
+#[tokio::test]
+async fn a_large_event_counts_as_unsent_until_the_connection_asks_for_more() {
+    let mut server = TestServer::start().await;
+    let port = Port::new(&server.services, &server.stopping);
+    let mut test_stream = TestStream::open(&mut WatchClient::new(port.clone())).await;
+    test_stream.create(key("a")).await;
+    for (bytes, expected) in [(100_000, 100_000..101_000), (10, 0..1)] {
+        server.put("a", &"v".repeat(bytes)).await.unwrap();
+        test_stream.events(1).await;
+        let unsent = port.1.account.load().streamed;
+        assert!(expected.contains(&unsent), "{bytes}: {unsent}");
+    }
+    server.stop().await;
+}

@@ -151,8 +151,11 @@ fn a_large_response_waits_until_another_one_has_been_sent() {
     world.write("put c v");
     assert_eq!(read(&mut world, small, 1), 1);
     assert!(world.receive(other).is_none() && world.delivery.has_blocked());
+    world.delivery.unblock();
+    assert!(world.delivery.has_blocked());
     drop(unsent);
     world.delivery.unblock();
+    assert!(!world.delivery.has_blocked());
     assert_eq!(world.receive(other).unwrap().unwrap().events.len(), 1);
 }
 
@@ -164,4 +167,29 @@ fn the_key_of_a_watch_is_charged_until_it_is_canceled() {
     world.delivery.cancel(stream, 0, 1);
     assert!(world.receive(stream).unwrap().unwrap().canceled);
     assert_eq!(world.delivery.request_bytes(stream), 0);
+}
+
+#[test]
+fn the_fragments_of_a_response_do_not_wait_for_each_other() {
+    let mut world = world();
+    let stream = world.delivery.open(false, Default::default());
+    let request = CreateRequest {
+        selector: Selector::parse(b"a", b"z"),
+        start_revision: 0,
+        watch_id: 0,
+        form: Form {
+            fragment: true,
+            ..Form::default()
+        },
+        progress_notify: false,
+    };
+    assert!(world.create(stream, request));
+    assert!(world.receive(stream).unwrap().unwrap().created);
+    let value = "v".repeat(LIMITS.fragment_bytes);
+    world.write(&format!("txn {{ put a {value}; put b {value} }}"));
+    assert!(world.publish());
+    let _unsent = world.delivery.poll(stream, Waker::noop()).unwrap();
+    assert!(world.delivery.is_between_fragments(stream));
+    assert_eq!(world.receive(stream).unwrap().unwrap().events.len(), 1);
+    assert!(!world.delivery.has_blocked());
 }

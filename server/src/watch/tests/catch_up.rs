@@ -214,3 +214,35 @@ fn a_range_without_an_end_gets_its_events_from_the_history() {
     stream.world.lag();
     assert_eq!(stream.catch_up(), (3, 2));
 }
+
+/// A stream with one watch for each of this many keys. All need the revisions from 2 on.
+fn behind(watchers: usize) -> Stream {
+    let mut world = World::new(LIMITS);
+    let key = world.delivery.open(false, Default::default());
+    let mut stream = Stream { world, key };
+    (0..watchers).for_each(|number| stream.watch(&format!("k{number}"), ""));
+    (0..10).for_each(|_| stream.put("other"));
+    stream.world.lag();
+    stream
+}
+
+#[test]
+fn many_watchers_share_their_turns_instead_of_skipping() {
+    let may_skip = |watchers| behind(watchers).world.delivery.may_skip(2).is_some();
+    assert_eq!([1, 16, 17].map(may_skip), [true, true, false]);
+}
+
+#[test]
+fn a_skip_moves_only_the_watchers_of_its_keys_within_its_stretch() {
+    let delivery = &mut behind(1).world.delivery;
+    for (key, quiet, expected) in [
+        ("k1", 2..6, 2),
+        ("k0", 3..6, 2),
+        ("k0", 2..6, 6),
+        ("k0", 2..5, 6),
+    ] {
+        let selector = Selector::parse(key.as_bytes(), b"").expect("a valid key");
+        delivery.skip(&selector, quiet.clone());
+        assert_eq!(delivery.next_turn(), Some(expected), "{key}, {quiet:?}");
+    }
+}

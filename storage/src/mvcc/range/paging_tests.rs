@@ -142,3 +142,20 @@ fn a_page_of_keys_that_were_deleted_since_does_not_pass_all_their_tombstones() {
     assert!(!bounded.budget_exceeded());
     assert_eq!((first.kvs.len(), first.count), (10, 5000));
 }
+
+#[test]
+fn a_page_takes_its_count_from_an_earlier_one_unless_the_end_is_closer() {
+    let view = changed_store(3000, 2).view();
+    let rows_of_page = |first: usize| {
+        let read = &Metered::new(view.snapshot());
+        let source = Source {
+            read,
+            ..view.source()
+        };
+        let answer = source.range(&page(&key(first), 10, 2)).unwrap();
+        assert_eq!(answer.count, 3000 - first as i64);
+        read.reads(Family::Cur).rows
+    };
+    let rows = [0, 10, 2900].map(rows_of_page);
+    assert!(rows[0] > 2000 && rows[1] < 50 && rows[2] < 1000, "{rows:?}");
+}
