@@ -86,7 +86,7 @@ fn blob_files_are_due_once_half_is_garbage_and_are_copied_in_steps() {
 }
 
 #[test]
-fn large_blob_files_of_earlier_releases_are_divided() {
+fn large_blob_files_of_earlier_releases_are_divided_by_a_rewrite() {
     let manual = Manual::new();
     manual.set(Family::Log, "blob_file_size", "268435456");
     // The tables overlap, so they are merged into one.
@@ -97,13 +97,10 @@ fn large_blob_files_of_earlier_releases_are_divided() {
     copied.unwrap();
     drop((manual.rocks, manual.flusher));
     let rocks = Rocks::open(&options(manual.directory.path())).unwrap();
-    let is_due = || rocks.disk_use().unwrap().unwrap().0.needs_reclaim;
-    assert!(is_due());
-    rocks
-        .reclaim(Reclaim::Garbage { tolerated_bytes: 0 }, FlushPace::Full)
-        .unwrap();
-    let blobs = rocks.database.files(Family::Log).unwrap().blobs;
-    assert!(!is_due() && blobs.len() == 3);
+    let blob_files = || rocks.database.files(Family::Log).unwrap().blobs.len();
+    assert_eq!(blob_files(), 1);
+    rocks.reclaim(Reclaim::Compress, FlushPace::Full).unwrap();
+    assert_eq!(blob_files(), 3);
 }
 
 #[test]
