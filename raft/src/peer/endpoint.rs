@@ -331,8 +331,11 @@ impl Endpoint {
             // openraft would answer it before a vote that is being synced, which the next term voids.
             let is_late = self.backing.is_voting();
             let mut answer = self.parts.raft.pre_vote(request).await.map_err(fatal)?;
-            answer.vote_granted =
-                answer.vote_granted && !is_late && self.backing.grant_pre_vote(caller.from, term);
+            // A leader that has lost its quorum is unlikely to win, so it keeps no other candidate out.
+            let has_led = answer.vote.committed && answer.vote.leader_id.voted_for == caller.from;
+            answer.vote_granted = answer.vote_granted
+                && !is_late
+                && (has_led || self.backing.grant_pre_vote(caller.from, term));
             answer
         } else {
             let _voting = self.backing.begin_vote();
