@@ -21,8 +21,14 @@ pub const ETCD_RULES: u32 = 2;
 /// From this level on, the cluster can have the rules of `sternpost limit`.
 pub const LIMITS: u32 = ETCD_RULES;
 
+/// From this level on, warnings and temporary rates exist next to the permanent rule.
+pub const LAYERED_RULES: u32 = 3;
+
+/// From this level on, a small conditional update passes a full quota.
+pub const UPDATES_PASS_QUOTAS: u32 = LAYERED_RULES;
+
 /// The newest level that this version implements.
-const NEWEST: u32 = ETCD_RULES;
+const NEWEST: u32 = LAYERED_RULES;
 
 #[cfg(feature = "testing")]
 static PLAYS_NEXT: AtomicBool = AtomicBool::new(false);

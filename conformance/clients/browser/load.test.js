@@ -28,6 +28,28 @@ test("root finds a client and limits it", async (t) => {
   await page.shows("No client or prefix is limited.");
 });
 
+test("a size keeps its unit, and a removal names and takes only its rule", async (t) => {
+  const page = await openConsole(t, url, "root");
+  const limit = page.getByLabel("Limit", { exact: true });
+  await page.go("limits");
+  for (const [size, shown, warns] of [["500MiB", "524.3 MB", false], ["0.4 GB", "400 MB", true]]) {
+    await page.push("Set limit…");
+    await page.locator("dialog").getByLabel("Prefix").fill("/app/");
+    await limit.pressSequentially(size);
+    await page.push("Set limit");
+    await page.shows("The limit must be a whole number");
+    await page.locator("dialog select").selectOption("Quota of bytes");
+    await page.getByLabel("Only warn").setChecked(warns);
+    await page.confirm("Set limit");
+    await page.shows(shown);
+  }
+  await page.getByRole("button", { name: "Remove…" }).last().click();
+  assert.match(await page.locator("dialog").innerText(), /warning\?\s+Quota of bytes: 400 MB for the prefix\s+\/app\//);
+  await page.confirm("Remove limit");
+  await page.shows("1 rule");
+  await page.shows("524.3 MB");
+});
+
 test("other users see neither page", async (t) => {
   const page = await openConsole(t, url, "editor");
   for (const hash of ["top", "limits"]) {

@@ -1,7 +1,7 @@
 //! Rules and the use of quotas equal a model's, whatever clients and operators do.
 
 use super::{LIMIT, etcdctl, finds, json, server, sternpost};
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::collections::BTreeMap;
 use sternpost_conformance::backup_tool::restore_with_etcdutl;
@@ -245,6 +245,7 @@ fn only_root_changes_rules_and_no_rule_locks_it_out() {
             "set --prefix /a/ --quota-bytes much",
             "a size such as 500MiB",
         ),
+        ("root", "set --prefix /a/ --writes 1 --for 0", "omit --for"),
         ("root", "remove --prefix /a/", "no rule has exactly"),
     ] {
         let output = limit(user, line);
@@ -290,7 +291,7 @@ fn rules_need_the_feature_level() {
     );
 }
 
-fn set(target: &Target, rule: &str) {
+pub fn set(target: &Target, rule: &str) {
     let output = sternpost(&format!(
         "limit set {rule} --endpoints {}",
         target.endpoint()
@@ -298,7 +299,7 @@ fn set(target: &Target, rule: &str) {
     assert_eq!(output.code, 0, "{}", output.errors);
 }
 
-fn put_of(key: &str, bytes: usize) -> pb::PutRequest {
+pub fn put_of(key: &str, bytes: usize) -> pb::PutRequest {
     pb::PutRequest {
         key: key.to_owned().into(),
         value: vec![b'v'; bytes].into(),
@@ -353,4 +354,61 @@ async fn requests_that_wait_for_a_rate_leave_memory_for_others() {
     while slow.next().await.expect("some are refused").is_ok() {}
     assert!(slow.len() > 30, "the others wait");
     client.kv.put(put_of("/other", 1_000_000)).await.unwrap();
+    set(&target, "--prefix /calm/ --writes 20");
+    let calm = (0..40).map(async |_| client.kv.clone().put(put_of("/calm/k", 50_000)).await);
+    try_join_all(calm)
+        .await
+        .expect("another tenant may wait too");
+}
+
+#[tokio::test]
+async fn warnings_and_temporary_rates_keep_the_permanent_rule() {
+    let target = server("").without_fsync().start();
+    let limits = |line: &str| {
+        let output = sternpost(&format!(
+            "limit {line} -w json --endpoints {}",
+            target.endpoint()
+        ));
+        let rules = json(&output.answer);
+        let rules = rules.as_array().expect(&output.errors).iter();
+        Vec::from_iter(rules.filter_map(|it| it["limit"].as_u64()))
+    };
+    set(&target, "--prefix /a/ --quota-keys 2 --read-bytes 3");
+    set(&target, "--prefix /a/ --quota-keys 1 --warn");
+    let temporary = "set --prefix /a/ --read-bytes 1MB --for 1d";
+    assert_eq!(limits(temporary), [3, 1_000_000, 2, 1]);
+    let mut kv = target.client().await.kv;
+    for (key, fits) in [("/a/1", true), ("/a/2", true), ("/a/3", false)] {
+        assert_eq!(kv.put(put_of(key, 1000)).await.is_ok(), fits);
+        // At the permanent rate, the second read would time out.
+        etcdctl(target.endpoint(), "get /a/1");
+    }
+    assert_eq!(limits("remove --prefix /a/ --only temporary"), [3, 2, 1]);
+    assert_eq!(limits("remove --prefix /a/ --only warning"), [3, 2]);
+    limits(temporary);
+    assert_eq!(limits("set --prefix /a/ --read-bytes 4"), [4, 2]);
+    limits(temporary);
+    assert_eq!(limits("remove --prefix /a/ --only permanent"), [1_000_000]);
+}
+
+#[test]
+fn a_restored_warning_is_removed_without_its_quota() {
+    let (target, files) = (server("").start(), TempDir::new().unwrap());
+    set(&target, "--prefix /a/ --quota-keys 2");
+    set(&target, "--prefix /a/ --quota-keys 1 --warn");
+    let dir = files.path().display();
+    etcdctl(target.endpoint(), &format!("snapshot save {dir}/db"));
+    sternpost(&format!("snapshot restore {dir}/db --data-dir {dir}/data"));
+    let plan = server("--sternpost-keep-feature-level");
+    let restored = plan.data_dir(&files.path().join("data")).start();
+    let at = restored.endpoint();
+    let output = sternpost(&format!(
+        "limit remove --prefix /a/ --only warning --endpoints {at}"
+    ));
+    assert!(
+        output.answer.contains("enforce") && !output.answer.contains("warn"),
+        "{}{}",
+        output.answer,
+        output.errors
+    );
 }

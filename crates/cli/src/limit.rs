@@ -7,11 +7,16 @@ use crate::{
     progress::waiting,
     remote::ClusterFlags,
 };
-use clap::{ArgGroup, Args, Subcommand};
+use anyhow::ensure;
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::Value;
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _, time::Duration};
-use sternpost_config::{parse_bytes, parse_duration};
-use sternpost_inspect::{escape, rules::kind_name};
+use sternpost_backup::Retention;
+use sternpost_config::parse_bytes;
+use sternpost_inspect::{
+    escape,
+    rules::{kind_name, resolve},
+};
 use sternpost_proto::sternpostpb::{
     ChangeLimitsRequest, LimitRule, LimitsResponse, limit_rule::Kind,
 };
@@ -57,10 +62,11 @@ struct Target {
     prefix: Option<OsString>,
 }
 
-/// Sets rules, and replaces those of the same kind, client and prefix
+/// Sets rules, or changes their limits
 ///
 /// A request above a rate waits; each member allows the whole rate. A write that would grow a prefix
-/// beyond its quota fails with ResourceExhausted. Deletions and writes that don't grow it pass.
+/// beyond its quota fails with ResourceExhausted. Deletions and small conditional updates pass.
+/// With --warn or --for, the permanent rule of the same kind, client and prefix is kept.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
 #[command(after_help = "\
@@ -83,8 +89,8 @@ pub struct Set {
     /// Number of current keys with the prefix
     #[arg(long, group = "limits", value_name = "NUMBER")]
     quota_keys: Option<u64>,
-    /// Time after which the rates expire [default: never]
-    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
+    /// Time for which the rates replace the permanent ones, such as 30m or 1d [default: forever]
+    #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     lifetime: Option<Duration>,
     /// Only report what exceeds the rules, in the metrics and in the log or the doctor's findings
     #[arg(long)]
@@ -109,15 +115,38 @@ pub struct List {
 #[command(after_help = "\
 Examples:
   {bin} limit remove --client 10.0.0.7
+  {bin} limit remove --client 10.0.0.7 --only temporary
   {bin} limit remove --prefix /registry/events/ --kind quota-keys")]
 pub struct Remove {
     #[command(flatten)]
     target: Target,
-    /// Remove only the rule of this kind: writes, read-bytes, quota-bytes or quota-keys
+    /// Remove only the rules of this kind: writes, read-bytes, quota-bytes or quota-keys
     #[arg(long, value_parser = kind)]
     kind: Option<Kind>,
+    /// Remove only these rules
+    #[arg(long, value_enum, value_name = "RULES")]
+    only: Option<Layer>,
     #[command(flatten)]
     cluster: ClusterFlags,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Layer {
+    /// Set without --for and --warn
+    Permanent,
+    /// Set with --for
+    Temporary,
+    /// Set with --warn
+    Warning,
+}
+
+fn lifetime(text: &str) -> Result<Duration, &'static str> {
+    match Retention::parse_period(text)? {
+        Duration::ZERO => Err(
+            "the rule would expire at once: omit --for to keep it forever, or end a rule with `limit remove`",
+        ),
+        time => Ok(time),
+    }
 }
 
 fn size(text: &str) -> Result<u64, &'static str> {
@@ -156,9 +185,9 @@ impl Set {
             })
         });
         ChangeLimitsRequest {
-            removed: Vec::new(),
             set: rules.collect(),
             lifetime_millis: self.lifetime.map_or(0, |it| it.as_millis().max(1) as u64),
+            ..ChangeLimitsRequest::default()
         }
     }
 }
@@ -172,11 +201,30 @@ impl Remove {
     }
 }
 
+impl Layer {
+    /// Narrows a removal to the rules of this layer. The client selects them, because a member of
+    /// version 0.2.0 would remove a rule of any layer.
+    fn narrow(self, request: &mut ChangeLimitsRequest, rules: &[LimitRule]) -> anyhow::Result<()> {
+        let [mut removed, _] = resolve(request, rules, 0)?;
+        removed.retain(|rule| match self {
+            Self::Permanent => rule.expires_unix_millis == 0 && !rule.only_warns,
+            Self::Temporary => rule.expires_unix_millis != 0,
+            Self::Warning => rule.only_warns,
+        });
+        ensure!(
+            !removed.is_empty(),
+            "no rule of this client and prefix matches --only: `sternpost limit list` shows the rules"
+        );
+        (request.removed, request.removes_exactly) = (removed, true);
+        Ok(())
+    }
+}
+
 impl LimitCommand {
     /// Every command prints the rules that are in force afterwards.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         print::check(form)?;
-        let (flags, change) = match self {
+        let (flags, mut change) = match self {
             Self::Set(set) => (&set.cluster, Some(set.request())),
             Self::List(list) => (&list.cluster, None),
             Self::Remove(remove) => (&remove.cluster, Some(remove.request())),
@@ -184,6 +232,12 @@ impl LimitCommand {
         let asked = async {
             let cluster = flags.open()?;
             let endpoints = cluster.endpoints();
+            if let (Self::Remove(remove), Some(change)) = (self, &mut change)
+                && let Some(layer) = remove.only
+            {
+                let current = endpoints.ask(async |it| it.limits(None).await).await?;
+                layer.narrow(change, &current.rules)?;
+            }
             endpoints
                 .ask(async |it| it.limits(change.clone()).await)
                 .await

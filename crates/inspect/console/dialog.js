@@ -62,6 +62,9 @@ export async function withProgress(title, task) {
 /** @returns {HTMLInputElement} */
 export const input = (attributes = {}) => h("input", { autocapitalize: "none", autocomplete: "off", spellcheck: false, ...attributes });
 
+/** A field for a positive integer. `type="number"` would silently drop a unit, and turn "1h" into 1. */
+export const integer = (attributes = {}) => input({ inputmode: "numeric", pattern: "[1-9][0-9]*", title: "A whole number above 0, without a unit", ...attributes });
+
 /** @param {string[]} values @returns {HTMLSelectElement} */
 export const select = (values, attributes = {}) => h("select", attributes, values.map((value) => h("option", { value }, visible(value))));
 

@@ -1,7 +1,7 @@
 // Leases with their keys, and the forms that change them.
 
 import { call, stream } from "./api.js";
-import { ask, change, field, input } from "./dialog.js";
+import { ask, change, field, input, integer } from "./dialog.js";
 import { address, button, card, data, h, link, note, pagedTable, reload, row, toast } from "./dom.js";
 import { count, id, number, unescaped } from "./text.js";
 
@@ -11,9 +11,9 @@ const KEYS_SHOWN = 3;
 const timeLeft = ({ TTL = "0", grantedTTL }) => (Number(TTL) < 0 ? "expired" : `${number(Number(TTL))} of ${number(Number(grantedTTL))} s`);
 
 function grant() {
-  const seconds = input({ type: "number", min: 1, value: 3600, required: "" });
+  const seconds = integer({ value: 3600, required: "" });
   return ask({ title: "New lease", action: "Grant lease" }, field("Time to live in seconds", seconds), async () => {
-    location.hash = address("lease", (await call("LeaseGrant", { TTL: seconds.valueAsNumber })).ID);
+    location.hash = address("lease", (await call("LeaseGrant", { TTL: Number(seconds.value) })).ID);
   });
 }
 

@@ -2,7 +2,10 @@
 
 use crate::{ClientName, escape};
 use sternpost_proto::sternpostpb::{ChangeLimitsRequest, LimitRule, limit_rule::Kind};
-use sternpost_storage::limits::{RULES_MAX, identity};
+use sternpost_storage::{
+    feature_level,
+    limits::{RULES_MAX, identity, is_temporary, subject},
+};
 use thiserror::Error;
 
 /// The longest prefix or client name in a rule.
@@ -63,7 +66,8 @@ pub fn resolve(
             } else {
                 wanted.kind
             };
-            identity(rule) == (&wanted.prefix, wanted.client.as_str(), kind)
+            subject(rule) == (&wanted.prefix, wanted.client.as_str(), kind)
+                && (!request.removes_exactly || identity(rule) == identity(&wanted))
         };
         current.iter().find(is_wanted).ok_or(RuleError::NotFound)?;
         removed.extend(current.iter().filter(is_wanted).cloned());
@@ -78,7 +82,28 @@ pub fn resolve(
             ..with_canonical_client(rule)?
         })
     });
-    Ok([removed, set.collect::<Result<_, _>>()?])
+    let set: Vec<_> = set.collect::<Result<_, _>>()?;
+    // A new permanent rate takes effect at once.
+    let ended = current
+        .iter()
+        .filter(|old| set.iter().any(|new| suspends(old, new)));
+    removed.extend(ended.cloned());
+    Ok([removed, set])
+}
+
+/// Whether `rule` takes the place of `other` until it expires.
+pub fn suspends(rule: &LimitRule, other: &LimitRule) -> bool {
+    is_temporary(rule) && identity(other) == (subject(rule), rule.only_warns, false)
+}
+
+/// The feature level from which setting these rules replaces only their own predecessors.
+pub fn level_for(set: &[LimitRule], removed: &[LimitRule], current: &[LimitRule]) -> u32 {
+    let mut kept = current.iter().filter(|it| !removed.contains(it)).chain(set);
+    let is_layer = |old, new| subject(old) == subject(new) && identity(old) != identity(new);
+    match kept.any(|old| set.iter().any(|new| is_layer(old, new))) {
+        true => feature_level::LAYERED_RULES,
+        false => feature_level::LIMITS,
+    }
 }
 
 fn with_canonical_client(rule: &LimitRule) -> Result<LimitRule, RuleError> {
@@ -168,7 +193,7 @@ mod tests {
             let request = ChangeLimitsRequest {
                 set: vec![rule],
                 lifetime_millis,
-                removed: Vec::new(),
+                ..Default::default()
             };
             assert_eq!(resolve(&request, &[], 1), Err(expected));
         }

@@ -55,7 +55,7 @@ pub async fn change(
     } = current(member);
     let [removed, set] = rules::resolve(&request, &rules, unix_millis)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    wait_for_level(member).await?;
+    wait_for_level(member, rules::level_for(&set, &removed, &rules)).await?;
     let change = LimitChange {
         removed,
         set,
@@ -91,14 +91,15 @@ fn current(member: &Member) -> pb::LimitsResponse {
     }
 }
 
-async fn wait_for_level(member: &Member) -> Result<(), ApiError> {
-    let has_level = || member.node.reads().view().feature_level() >= feature_level::LIMITS;
+async fn wait_for_level(member: &Member, level: u32) -> Result<(), ApiError> {
+    let has_level = || member.node.reads().view().feature_level() >= level;
     let waited = member
         .wait_until(has_level, Instant::now() + LEVEL_WAIT)
         .await;
     waited.map_err(|_| match member.mixed() {
         Some(_) => ApiError::NotWhileMixed,
-        None => ApiError::LimitsUnsupported,
+        None if level == feature_level::LIMITS => ApiError::LimitsUnsupported,
+        None => ApiError::LayeredRulesUnsupported,
     })
 }
 

@@ -4,7 +4,8 @@ use super::Response;
 use crate::{
     error::{ReadError, Rejection},
     event::StateChange,
-    limits::{self, RULES_MAX, has_expired, identity, quota_prefixes, size},
+    feature_level::LAYERED_RULES,
+    limits::{self, RULES_MAX, has_expired, identity, quota_prefixes, size, subject},
     mvcc::{digest::DigestRecord, write_txn::WriteTxn, writer::Writer},
 };
 use bytes::Bytes;
@@ -16,11 +17,13 @@ use sternpost_proto::{
 /// Removes and sets rules. The changes of earlier entries must have been written to the engine.
 pub(super) fn change(txn: &mut WriteTxn<'_>, change: &LimitChange) -> Result<Response, ReadError> {
     let mut rules = txn.cluster().limits.rules().to_vec();
+    let has_layers = txn.cluster().feature_level() >= LAYERED_RULES;
+    let order = |one: &LimitRule, other: &LimitRule| match has_layers {
+        true => identity(one).cmp(&identity(other)),
+        false => subject(one).cmp(&subject(other)),
+    };
     rules.retain(|rule| {
-        let is_removed = change
-            .removed
-            .iter()
-            .any(|it| identity(it) == identity(rule));
+        let is_removed = change.removed.iter().any(|it| order(it, rule).is_eq());
         !is_removed && !has_expired(rule, change.unix_millis)
     });
     for rule in &change.set {
@@ -29,7 +32,7 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &LimitChange) -> Result<Res
             prefix: Bytes::copy_from_slice(&rule.prefix),
             ..rule.clone()
         };
-        match rules.binary_search_by(|it| identity(it).cmp(&identity(rule))) {
+        match rules.binary_search_by(|it| order(it, rule)) {
             Ok(at) => rules[at] = own,
             Err(at) => rules.insert(at, own),
         }

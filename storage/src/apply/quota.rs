@@ -1,10 +1,12 @@
 //! Finds the quota that a write would exceed, before the write changes anything.
 //!
 //! Only the net effect counts. So a write that doesn't grow a prefix always passes, even if the prefix
-//! is above its quota.
+//! is above its quota. So does a small conditional update of existing keys: Kubernetes marks an
+//! object and records its last status before it deletes it, and the values may be encrypted.
 
 use crate::{
     error::Fault,
+    feature_level::UPDATES_PASS_QUOTAS,
     limits::size::{KeyChange, value_bytes},
     mvcc::{current, visit::Values, write_txn::WriteTxn},
     span::KeySpan,
@@ -12,9 +14,13 @@ use crate::{
 use bytes::Bytes;
 use std::{collections::BTreeMap, ops::ControlFlow};
 use sternpost_proto::{
-    etcdserverpb::{DeleteRangeRequest, PutRequest},
+    etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest},
     sternpostpb::{LimitRule, limit_rule::Kind},
 };
+
+/// What a conditional update may add to a full prefix. A pod's last status has up to 12 KiB of
+/// termination messages.
+const UPDATE_BYTES_MAX: u64 = 16 << 10;
 
 /// An operation that a command will execute.
 #[derive(Clone, Copy)]
@@ -31,10 +37,19 @@ pub(super) fn has_any(txn: &WriteTxn<'_>) -> bool {
     !txn.cluster().limits.sizes().is_empty()
 }
 
-/// The first enforced quota that these operations would exceed.
+/// The bytes that a transaction may add to existing keys, however full their prefix is.
+pub(super) fn allowance(txn: &WriteTxn<'_>, request: &TxnRequest) -> u64 {
+    match txn.cluster().feature_level() >= UPDATES_PASS_QUOTAS && !request.compare.is_empty() {
+        true => UPDATE_BYTES_MAX,
+        false => 0,
+    }
+}
+
+/// The first enforced quota that these operations would exceed, with this [`allowance`].
 pub(super) fn exceeded(
     txn: &WriteTxn<'_>,
     writes: &[Write<'_>],
+    allowance: u64,
 ) -> Result<Option<LimitRule>, Fault> {
     let quotas = txn.cluster().limits.quotas();
     for (rule, used) in quotas.filter(|(rule, _)| !rule.only_warns) {
@@ -49,6 +64,8 @@ pub(super) fn exceeded(
             Kind::QuotaKeys => changes.map(KeyChange::keys).sum(),
             _ => changes.map(KeyChange::bytes).sum(),
         };
+        let only_updates = effects.values().all(|(before, _)| before.is_some());
+        let room = room.max(if only_updates { allowance } else { 0 });
         if u64::try_from(growth).is_ok_and(|growth| growth > room) {
             return Ok(Some(rule.clone()));
         }

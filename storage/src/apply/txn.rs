@@ -68,7 +68,7 @@ pub(super) fn apply(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<Resp
         let mut writes = Vec::new();
         path.rewind();
         push_writes(request, &mut path, &mut writes);
-        if let Some(rule) = quota::exceeded(txn, &writes)? {
+        if let Some(rule) = quota::exceeded(txn, &writes, quota::allowance(txn, request))? {
             return Ok(Response::OverQuota(rule));
         }
     }

@@ -3,7 +3,7 @@
 use super::Importer;
 use crate::{
     Fault, feature_level,
-    limits::{self, identity, quota_prefixes, size},
+    limits::{self, identity, quota_prefixes, size, subject},
     mvcc::digest::{self, DigestRecord},
     schema::meta,
 };
@@ -23,14 +23,19 @@ impl Importer {
         if rules.is_empty() {
             return Ok(());
         }
+        let level = match rules.is_sorted_by(|one, next| subject(one) < subject(next)) {
+            true => feature_level::LIMITS,
+            false => feature_level::LAYERED_RULES,
+        };
         let writer = &mut self.writer;
         let prefixes = quota_prefixes(&rules).into_iter();
         let sizes = prefixes.map(|prefix| size::measure(&writer.pending(), prefix));
         let sizes = sizes.collect::<Result<_, _>>()?;
         let row = limits::store(writer, rules, sizes);
         writer.state.digest = digest::record(writer.state.digest, DigestRecord::Limits(&row));
-        let level = feature_level::LIMITS.to_be_bytes();
-        writer.overlay.put_meta(meta::FEATURE_LEVEL, &level);
+        writer
+            .overlay
+            .put_meta(meta::FEATURE_LEVEL, &level.to_be_bytes());
         Ok(())
     }
 }

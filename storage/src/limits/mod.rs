@@ -77,14 +77,25 @@ impl ReadView {
     }
 }
 
-/// The fields by which rules are told apart and sorted.
-pub fn identity(rule: &LimitRule) -> (&Bytes, &str, i32) {
+/// What a rule limits. Below [`LAYERED_RULES`](crate::feature_level::LAYERED_RULES), each subject has
+/// one rule at most.
+pub fn subject(rule: &LimitRule) -> (&Bytes, &str, i32) {
     (&rule.prefix, &rule.client, rule.kind)
+}
+
+/// The fields by which rules are told apart and sorted.
+pub fn identity(rule: &LimitRule) -> ((&Bytes, &str, i32), bool, bool) {
+    (subject(rule), rule.only_warns, is_temporary(rule))
+}
+
+/// Whether a rule expires.
+pub fn is_temporary(rule: &LimitRule) -> bool {
+    rule.expires_unix_millis != 0
 }
 
 /// Whether a rule has ended by this time.
 pub fn has_expired(rule: &LimitRule, unix_millis: i64) -> bool {
-    rule.expires_unix_millis != 0 && rule.expires_unix_millis <= unix_millis
+    is_temporary(rule) && rule.expires_unix_millis <= unix_millis
 }
 
 /// The prefixes that these rules give a quota.

@@ -1,11 +1,11 @@
 //! Random writes and changes of quotas, against a map of the current keys.
 
 use crate::{
-    Rejection, Response,
-    fixture::{Store, bytes, delete_op, put_op, put_request, success},
+    EntryPayload, Rejection, Response,
+    fixture::{Store, bytes, command, delete_op, put_op, put_request, success, version_is},
 };
 use proptest::prelude::*;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use sternpost_proto::{
     internal::{LimitChange, command::Verb},
     sternpostpb::{LimitRule, PrefixSize, limit_rule::Kind},
@@ -185,4 +185,84 @@ fn expired_rules_are_dropped_and_the_number_of_rules_is_bounded() {
     assert_eq!(set(0..256, 100), Ok(256));
     assert_eq!(set(256..257, 109), Err(Rejection::TooManyRules));
     assert_eq!(set(256..257, 110), Ok(1));
+}
+
+fn store_at(level: u32) -> Store {
+    let (mut store, mut raise) = (
+        Store::memory(),
+        command(Verb::Limits(LimitChange::default())),
+    );
+    raise.header.as_mut().unwrap().feature_level = level;
+    let entry = store.next(EntryPayload::Command(Arc::new(raise)));
+    store.apply(entry);
+    store
+}
+
+#[test]
+fn a_small_conditional_update_passes_a_full_quota_from_level_three_on() {
+    for level in [2, 3] {
+        let mut store = store_at(level);
+        let quota = LimitRule {
+            kind: Kind::QuotaBytes.into(),
+            prefix: bytes("a/"),
+            ..LimitRule::default()
+        };
+        let change = LimitChange {
+            counted_revision: store.put("a/1", ""),
+            counted: vec![store.view().prefix_size(&quota.prefix).unwrap()],
+            set: vec![quota],
+            ..LimitChange::default()
+        };
+        store.run(Verb::Limits(change)).response.unwrap();
+        for (keys, length, is_conditional, expected) in [
+            (&["a/1"][..], 1, false, false),
+            (&["a/1", "a/new"], 1, true, false),
+            (&["a/1"], 16_385, true, false),
+            (&["a/1", "b/new"], 16_384, true, level == 3),
+        ] {
+            let mut txn = success(
+                keys.iter()
+                    .map(|key| put_op(key, &"v".repeat(length)))
+                    .collect(),
+            );
+            txn.compare
+                .extend(is_conditional.then(|| version_is("a/1", 1)));
+            let response = store.run(Verb::Txn(txn)).response.unwrap();
+            assert_eq!(
+                matches!(response, Response::Txn(_)),
+                expected,
+                "{level} {keys:?} {length}"
+            );
+        }
+    }
+}
+
+#[test]
+fn warnings_and_temporary_rules_leave_the_permanent_one_from_level_three_on() {
+    let rule = |limit, only_warns, expires_unix_millis| LimitRule {
+        limit,
+        only_warns,
+        expires_unix_millis,
+        ..LimitRule::default()
+    };
+    for (level, all, rest) in [(2, vec![4], vec![]), (3, vec![1, 4, 2], vec![1, 4])] {
+        let mut store = store_at(level);
+        let mut change = |set, removed| {
+            let change = LimitChange {
+                set,
+                removed,
+                ..LimitChange::default()
+            };
+            store.run(Verb::Limits(change)).response.unwrap();
+            Vec::from_iter(store.view().limits().rules().iter().map(|it| it.limit))
+        };
+        let set = vec![
+            rule(1, false, 0),
+            rule(2, true, 0),
+            rule(3, false, 8),
+            rule(4, false, 9),
+        ];
+        assert_eq!(change(set, vec![]), all);
+        assert_eq!(change(vec![], vec![rule(2, true, 0)]), rest);
+    }
 }
