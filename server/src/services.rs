@@ -3,6 +3,7 @@
 
 use crate::snapshot_stream::Snapshots;
 use crate::{
+    admission::{FairQueue, Window},
     backup::Backups,
     cluster::{self, ConsistencyChecker, LeaderLink, Membership, Prober},
     lease::{self, Leases},
@@ -36,6 +37,10 @@ pub struct Services {
     pub writes: WriteAdmission,
     /// Hashes and verifies passwords.
     pub passwords: Passwords,
+    /// Logins take turns here. Each thread for passwords has one job ready beside its current one.
+    pub logins: Arc<FairQueue>,
+    /// The user `root` has its own queue, so that it doesn't wait for a turn of each other client.
+    pub root_logins: Arc<FairQueue>,
     /// The watch hubs, which deliver events to watchers. Each RPC thread has one.
     pub hubs: Hubs,
     /// Grants, renews and expires leases.
@@ -90,6 +95,8 @@ impl Services {
                 Quota::new(proposer.clone(), prober.clone()),
             ),
             passwords: Passwords::new(&member.config),
+            logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
+            root_logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
             leases: Arc::new(Leases::new(reader.clone(), proposer.clone(), link)),
             membership: Arc::new(membership),
             backups: Backups::default(),

@@ -16,6 +16,7 @@ mod secrets;
 mod slow_calls;
 mod top;
 mod usage;
+mod waiting;
 
 use serde_json::Value;
 use std::{collections::BTreeSet, path::Path, time::Duration};

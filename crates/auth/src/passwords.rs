@@ -21,8 +21,7 @@ use tokio::sync::oneshot;
 
 /// bcrypt ignores the bytes of a password after this length.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Maximum number of queued logins. At the default bcrypt cost, the last login in a full queue
-/// would wait for minutes.
+/// Maximum number of queued jobs, including cancelled ones. Logins wait in fair queues before this one.
 const QUEUE_MAX: usize = 4096;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -41,6 +40,11 @@ impl Passwords {
             cost: config.bcrypt_cost(),
             queue: OnceLock::new(),
         }
+    }
+
+    /// One thread for every two cores, so that many simultaneous logins leave CPU time for requests.
+    pub fn threads() -> usize {
+        thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
     }
 
     /// Rejects a password that bcrypt would truncate.
@@ -105,13 +109,10 @@ fn dummy_hash(cost: u32) -> Bytes {
     format!("$2a${cost:02}${}", ".".repeat(53)).into()
 }
 
-/// Starts one thread for every two cores, so that many simultaneous logins leave CPU time for
-/// requests.
 fn start() -> SyncSender<Job> {
     let (queue, jobs) = sync_channel(QUEUE_MAX);
     let jobs = Arc::new(Mutex::new(jobs));
-    let threads = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-    for _ in 0..threads {
+    for _ in 0..Passwords::threads() {
         let jobs = jobs.clone();
         let thread = thread::Builder::new().name("passwords".to_owned());
         if let Err(error) = thread.spawn(move || work(&jobs)) {

@@ -24,7 +24,8 @@ const KEYS_SHOWN: usize = 5;
 ///
 /// Any one endpoint is enough, and the members need no flag. In a terminal, the table is refreshed
 /// until you press Ctrl-C. Otherwise, and with -w json, it is printed once. The heaviest load comes
-/// first. `limit set --client` takes a name from the columns CLIENT or FROM.
+/// first. WAITING counts the calls that have no response yet. `limit set --client`
+/// takes a name from the columns CLIENT or FROM.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -95,7 +96,9 @@ impl Top {
             Grouping::Prefix => (&traffic.prefixes, "PREFIX"),
         };
         let mut text = row(
-            &["REQS/S", "ERRORS/S", "IN/S", "OUT/S", "MEAN MS", "MAX MS"],
+            &[
+                "REQS/S", "ERRORS/S", "IN/S", "OUT/S", "MEAN MS", "MAX MS", "WAITING",
+            ],
             heading,
         );
         text.extend(traffic.total.iter().map(|it| line(traffic, it, "all")));
@@ -138,6 +141,7 @@ impl Top {
                 "receivedBytesPerSecond": rate(traffic, it.received_bytes),
                 "sentBytesPerSecond": rate(traffic, it.sent_bytes),
                 "meanMillis": mean_millis(it), "maxMillis": it.slowest_micros as f64 / 1000.,
+                "waiting": it.waiting,
             })
         };
         let list = |rows: &[TrafficRow]| Value::from_iter(rows.iter().take(self.top).map(one));
@@ -162,6 +166,7 @@ fn line(traffic: &TrafficResponse, it: &TrafficRow, names: &str) -> String {
         length(rate(traffic, it.sent_bytes) as u64),
         format!("{:.1}", mean_millis(it)),
         format!("{:.1}", it.slowest_micros as f64 / 1000.),
+        it.waiting.to_string(),
     ];
     row(&cells.each_ref().map(String::as_str), names)
 }

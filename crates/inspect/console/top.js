@@ -8,7 +8,7 @@ import { number, size } from "./text.js";
 const WINDOW_MS = 2000;
 const PAUSE_MS = 200;
 const ROWS_MAX = 15;
-const FIGURES = ["Requests/s", "Errors/s", "Received/s", "Sent/s", "Mean ms", "Slowest ms"];
+const FIGURES = ["Requests/s", "Errors/s", "Received/s", "Sent/s", "Mean ms", "Slowest ms", "Waiting"];
 
 /** @type {(traffic: Traffic, count?: string) => number} */
 const rate = (traffic, count) => (Number(count ?? 0) * 1000) / Number(traffic.window_millis ?? 1);
@@ -21,6 +21,7 @@ const figures = (traffic, it) => [
   size(Math.round(rate(traffic, it.sent_bytes))),
   number(Number(it.micros ?? 0) / 1000 / Number(it.requests ?? 1)),
   number(Number(it.slowest_micros ?? 0) / 1000),
+  number(Number(it.waiting ?? 0)),
 ];
 
 /** @type {(traffic: Traffic, headings: string[], rows: TrafficRow[] | undefined, names: (row: TrafficRow) => Content[]) => Content} */

@@ -59,6 +59,7 @@ interface TrafficRow {
   sent_bytes?: string;
   micros?: string;
   slowest_micros?: string;
+  waiting?: string;
 }
 
 interface Traffic {

@@ -28,7 +28,7 @@ pub use browse::{browse, history, search};
 pub use caller::{Caller, ClientName};
 pub use census::UsageScan;
 pub use clients::{ClientMeter, merge_clients};
-pub use prefix::{escape, group, parent, range_of};
+pub use prefix::{escape, group, is_within, overlaps, parent, range_of};
 pub use tally::KeyTally;
 pub use usage::Usage;
 

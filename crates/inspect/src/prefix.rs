@@ -1,11 +1,28 @@
 //! Treats keys as a tree, split at `/`.
 
-use std::fmt::Write as _;
+use std::{collections::BTreeSet, fmt::Write as _, sync::LazyLock};
 
 /// The maximum number of slashes in a prefix. Deeper prefixes are counted only as part of their
 /// parents.
 const DEPTH_MAX: usize = 6;
 const BYTES_MAX: usize = 200;
+
+/// The directories in which kube-apiserver stores resources without their API group.
+static BUILT_IN: LazyLock<BTreeSet<&[u8]>> = LazyLock::new(|| {
+    let names = "\
+        certificatesigningrequests clusterrolebindings clusterroles clustertrustbundles configmaps \
+        controllerrevisions controllers cronjobs csidrivers csinodes csistoragecapacities daemonsets \
+        deployments deviceclasses endpointslices events flowschemas horizontalpodautoscalers ingress \
+        ingressclasses ipaddresses jobs leasecandidates leases limitranges masterleases minions \
+        mutatingadmissionpolicies mutatingadmissionpolicybindings mutatingwebhookconfigurations \
+        namespaces networkpolicies peerserverleases persistentvolumeclaims persistentvolumes \
+        poddisruptionbudgets pods podtemplates priorityclasses prioritylevelconfigurations ranges \
+        replicasets resourceclaims resourceclaimtemplates resourcequotas resourceslices rolebindings \
+        roles runtimeclasses secrets serviceaccounts servicecidrs statefulsets storageclasses \
+        validatingadmissionpolicies validatingadmissionpolicybindings \
+        validatingwebhookconfigurations volumeattachments volumeattributesclasses";
+    names.split(' ').map(str::as_bytes).collect()
+});
 
 /// The prefixes that a key counts towards, starting with the empty prefix.
 pub(crate) fn of(key: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -38,6 +55,17 @@ pub fn range_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     )
 }
 
+/// Whether a request's key and range end select any key with a prefix.
+pub fn overlaps(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
+    key.starts_with(prefix) || key < prefix && (range_end == [0] || range_end > prefix)
+}
+
+/// Whether they select only such keys.
+pub fn is_within(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
+    let ends_inside = range_end.is_empty() || range_end.starts_with(prefix);
+    key.starts_with(prefix) && (ends_inside || range_of(prefix).1 == range_end)
+}
+
 /// The Kubernetes resource that is stored under a prefix.
 pub(crate) fn resource(prefix: &[u8]) -> Option<String> {
     let path = escape(prefix.strip_prefix(b"/registry/")?.strip_suffix(b"/")?);
@@ -61,8 +89,37 @@ pub(crate) fn is_group(prefix: &[u8]) -> bool {
     }
 }
 
-/// The group of a key (see `is_group`), or else its longest prefix.
+/// The length of the Kubernetes resource at the start of `path`, with its last slash.
+fn resource_bytes(path: &[u8]) -> Option<usize> {
+    let segments = path.split_inclusive(|byte| *byte == b'/');
+    let mut names = segments.filter_map(|it| it.strip_suffix(b"/"));
+    let first = names.next()?;
+    if BUILT_IN.contains(first) {
+        return Some(first.len() + 1);
+    }
+    let second = names.next()?;
+    let is_service =
+        |one: &[u8], next: &[u8]| one == b"services" && matches!(next, b"specs" | b"endpoints");
+    // A domain is an API group, unless it is a part of `--etcd-prefix`, such as `/kubernetes.io`.
+    let is_custom = first.contains(&b'.')
+        && first.last().is_some_and(u8::is_ascii_lowercase)
+        && second != b"registry"
+        && !second.contains(&b'.')
+        && !names.next().is_some_and(|third| is_service(second, third));
+    (is_custom || is_service(first, second)).then_some(first.len() + second.len() + 2)
+}
+
+/// The prefix by which `top` and the fair queues tell keys apart: the Kubernetes resource under any
+/// `--etcd-prefix`, or else the key's group (see `is_group`), or else its longest prefix.
 pub fn group(key: &[u8]) -> &[u8] {
+    let head = &key[..key.len().min(BYTES_MAX)];
+    // The first segment is the root, even if it has the name of a resource, as in `/events`.
+    let mut roots = of(head).skip(2).map(<[u8]>::len);
+    if key.starts_with(b"/")
+        && let Some(end) = roots.find_map(|root| Some(root + resource_bytes(&head[root..])?))
+    {
+        return &key[..end];
+    }
     let slashes = match key.strip_prefix(b"/registry/") {
         Some(path) => {
             let name = path.split(|byte| *byte == b'/').next().unwrap_or(path);
@@ -104,6 +161,50 @@ fn continues_word(text: &str, letter: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_is_covered_if_it_can_contain_a_key_with_the_prefix() {
+        for (key, end, expected) in [
+            ("b/1", "", true),
+            ("b", "", false),
+            ("a", "b/", false),
+            ("a", "b/0", true),
+            ("\0", "\0", true),
+            ("b0", "\0", false),
+        ] {
+            assert_eq!(
+                overlaps(b"b/", key.as_bytes(), end.as_bytes()),
+                expected,
+                "{key}..{end}"
+            );
+        }
+    }
+
+    #[test]
+    fn resources_are_told_apart_under_any_root() {
+        for root in [
+            "/registry",
+            "/registry/a",
+            "/a",
+            "/events",
+            "/kubernetes.io",
+            "/clusters/a.example.com",
+            "/clusters/a.example.com/registry",
+        ] {
+            for resource in [
+                "pods",
+                "services/specs",
+                "cert-manager.io/orders",
+                "serving.knative.dev/services",
+            ] {
+                let prefix = format!("{root}/{resource}/");
+                for rest in ["", "name", "events/a.b"] {
+                    assert_eq!(escape(group(format!("{prefix}{rest}").as_bytes())), prefix);
+                }
+            }
+        }
+        assert_eq!(group(b"/hosts/10.0.0.1/ports/80"), b"/hosts/");
+    }
 
     #[test]
     fn each_key_is_in_one_group_at_most() {

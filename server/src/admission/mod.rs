@@ -1,8 +1,8 @@
 //! Shares a saturated member among its clients (ADR 0038).
 //!
 //! Work that can saturate a member needs a [`Slot`] in a [`FairQueue`]: a write until it is applied
-//! (`write/admission.rs`), and a long read while it has a thread (`read/pool.rs`). While slots are
-//! free, a queue only counts them. Otherwise requests wait, and [`Flow`]s take turns.
+//! (`write/admission.rs`), and a long read or a login while it has a thread. While slots are free,
+//! a queue only counts them. Otherwise requests wait, and [`Flow`]s take turns.
 //!
 //! For example, an API server floods `/registry/events/` and renews leases on the same connection.
 //! Thousands of events wait in their flow. A renewal has a flow of its own, which has had no turn
@@ -20,6 +20,7 @@ mod window;
 pub use flow::Flow;
 pub use queue::{FairQueue, Slot};
 pub use rates::{Charges, Rates};
+pub use turns::QUANTUM;
 pub use window::Window;
 
 /// Work is measured in bytes. A call costs a member about as much as this many bytes of a value.

@@ -9,6 +9,7 @@ use super::{
     turns::{Backlog as _, Turns},
 };
 use parking_lot::Mutex;
+use scopeguard::{ScopeGuard, guard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -83,24 +84,21 @@ impl FairQueue {
             if state.take_spare(flow, weight) {
                 return self.slot(weight, Some(flow));
             }
-            state.push(
-                flow,
-                Waiter {
-                    weight,
-                    cost,
-                    grant,
-                },
-            )
+            state.arrivals += 1;
+            let arrival = state.arrivals;
+            let waiter = Waiter {
+                weight,
+                cost,
+                grant,
+            };
+            state.set_waiter(flow, arrival, Some(waiter));
+            arrival
         };
-        let place = Place {
-            queue: self,
-            flow,
-            arrival,
-        };
+        let place = guard((), |()| self.0.lock().set_waiter(flow, arrival, None));
         let slot = granted
             .await
             .expect("only this future or a grant removes the waiter");
-        std::mem::forget(place);
+        ScopeGuard::into_inner(place);
         slot
     }
 
@@ -129,10 +127,8 @@ impl State {
 
     fn take_spare(&mut self, flow: Flow, weight: u64) -> bool {
         let lanes = self.waiting.backlog(flow.client);
-        let of_client = Flow { lane: 0, ..flow }..=Flow {
-            lane: u64::MAX,
-            ..flow
-        };
+        let [first, last] = [0, u64::MAX].map(|lane| Flow { lane, ..flow });
+        let of_client = first..=last;
         let has_room = if lanes.is_none() && self.spare_holders.range(of_client).next().is_none() {
             2 * self.spare_used < self.window.size()
         } else {
@@ -151,14 +147,14 @@ impl State {
             .change(flow.client, |lanes| lanes.change(flow.lane, change));
     }
 
-    fn push(&mut self, flow: Flow, waiter: Waiter) -> u64 {
-        self.arrivals += 1;
-        let arrival = self.arrivals;
+    fn set_waiter(&mut self, flow: Flow, arrival: u64, waiter: Option<Waiter>) {
         self.change(flow, |waiters| {
-            waiters.insert(arrival, waiter);
+            match waiter {
+                Some(waiter) => waiters.insert(arrival, waiter),
+                None => waiters.remove(&arrival),
+            };
             0
         });
-        arrival
     }
 
     /// Takes the next waiter, if the window has room.
@@ -177,23 +173,6 @@ impl State {
             })
         });
         next.inspect(|waiter| self.used += waiter.weight)
-    }
-}
-
-/// Removes a waiter whose call has ended, for example at its deadline.
-struct Place<'a> {
-    queue: &'a FairQueue,
-    flow: Flow,
-    arrival: u64,
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        let mut state = self.queue.0.lock();
-        state.change(self.flow, |waiters| {
-            waiters.remove(&self.arrival);
-            0
-        });
     }
 }
 

@@ -6,17 +6,19 @@
 //! Health checks get a single key, and must not wait for the debt of a list. So a rule on reads has two
 //! rates: one for single keys, and one for ranges.
 
-use super::{FairQueue, Flow, Window, turns::QUANTUM};
+use super::{FairQueue, Flow, QUANTUM, Window};
 use crate::{actor::Actor, error::ApiError, member::Member};
 use parking_lot::{Mutex, RwLock};
+use scopeguard::guard;
 use std::{
+    collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
-use sternpost_inspect::{ClientName, rules::describe, unix_millis};
+use sternpost_inspect::{ClientName, is_within, overlaps, rules, unix_millis};
 use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::sternpostpb::{LimitRule, limit_rule::Kind};
 use sternpost_storage::{ReadHandle, Rights, limits::has_expired};
@@ -34,24 +36,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Rates {
     has_any: AtomicBool,
     all: RwLock<Vec<Arc<Rate>>>,
-    /// The weight of the requests that wait. They may hold half of the memory for connections.
-    waiting: AtomicU64,
-}
-
-/// A request's part of [`Rates::waiting`].
-struct Waiting<'a>(&'a AtomicU64, u64);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Relaxed);
-    }
+    /// The weight of the requests that wait: all, and by rate, client and lane.
+    backlogs: Mutex<HashMap<Vec<u64>, u64>>,
 }
 
 struct Rate {
     rule: LimitRule,
     client: Option<ClientName>,
     is_for_gets: bool,
-    is_removed: AtomicBool,
     /// Only its holder waits for the bucket, so flows share the rate fairly.
     line: Arc<FairQueue>,
     bucket: Mutex<Bucket>,
@@ -84,20 +76,33 @@ impl Rates {
     pub fn update(&self, reads: &ReadHandle) {
         let (mut all, view) = (self.all.write(), reads.view());
         let rules = view.limits().rules();
-        for removed in all.extract_if(.., |rate| !rules.contains(&rate.rule)) {
-            removed.is_removed.store(true, Relaxed);
-        }
+        all.retain(|rate| rules.contains(&rate.rule));
         for rule in rules {
-            if matches!(rule.kind(), Kind::Writes | Kind::ReadBytes)
-                && all.iter().all(|it| it.rule != *rule)
-            {
-                all.push(Arc::new(Rate::new(rule, false)));
-                if rule.kind() == Kind::ReadBytes {
-                    all.push(Arc::new(Rate::new(rule, true)));
-                }
+            match rule.kind() {
+                _ if all.iter().any(|it| it.rule == *rule) => {}
+                Kind::Writes => all.push(Rate::new(rule, false)),
+                Kind::ReadBytes => all.extend([Rate::new(rule, false), Rate::new(rule, true)]),
+                Kind::QuotaBytes | Kind::QuotaKeys | Kind::Unknown => {}
             }
         }
         self.has_any.store(!all.is_empty(), Relaxed);
+    }
+
+    /// Counts a waiting request, unless its four backlogs add up to `max`. So a lane can take a quarter
+    /// of `max`, a client a third and a rate half, and each leaves room for the others.
+    fn join(&self, path: [u64; 3], weight: u64, max: u64) -> Option<impl Drop> {
+        let add = move |change: u64| {
+            let mut backlogs = self.backlogs.lock();
+            [0, 1, 2, 3].map(|depth| {
+                let before = backlogs.remove(&path[..depth]).unwrap_or(0);
+                let after = before.wrapping_add(change);
+                backlogs.extend((after > 0).then(|| (path[..depth].to_vec(), after)));
+                before
+            })
+        };
+        let [all, rate, client, lane] = add(weight);
+        let place = guard((), move |()| _ = add(weight.wrapping_neg()));
+        (rate == 0 || all + rate + client + lane < max).then_some(place)
     }
 }
 
@@ -120,9 +125,9 @@ impl Charges {
             return Self::default();
         };
         let caller = client.caller(member.node.reads().view().auth());
-        let rates = member.rates.all.read();
+        let all = member.rates.all.read();
         let is_get = kind == Kind::ReadBytes && spans.iter().all(|(_, end)| end.is_empty());
-        let rates = rates.iter().filter(|rate| {
+        let rates = all.iter().filter(|rate| {
             (rate.rule.kind(), rate.is_for_gets) == (kind, is_get)
                 && rate.client.as_ref().is_none_or(|it| caller.has_name(it))
         });
@@ -130,7 +135,8 @@ impl Charges {
             let prefix = &rate.rule.prefix;
             let covered = spans.iter().filter(|(key, end)| overlaps(prefix, key, end));
             let operations = covered.count().max(usize::from(prefix.is_empty())) as u64;
-            (operations > 0 && !rate.has_ended()).then(|| Charge {
+            let suspends = |it: &Arc<Rate>| rules::suspends(&it.rule, &rate.rule) && it.lasts();
+            (operations > 0 && rate.lasts() && !all.iter().any(suspends)).then(|| Charge {
                 rate: rate.clone(),
                 flow: Flow::of(member, actor, spans.first().map_or(&[], |span| span.0)),
                 operations,
@@ -163,7 +169,7 @@ impl Charges {
     }
 
     /// Waits until all rates let a request of this weight pass. Only the client's deadline limits the
-    /// wait. Fails if too many requests wait already.
+    /// wait. Fails if its own backlog is too long.
     pub async fn wait(&mut self, member: &Member, weight: u64) -> Result<(), ApiError> {
         for charge in &mut self.0 {
             // Boxed, so that this rare case doesn't enlarge the future of every request.
@@ -182,7 +188,7 @@ impl Charges {
 
 impl Charge {
     async fn wait(&mut self, member: &Member, weight: u64) -> Result<(), ApiError> {
-        let rate = self.rate.clone();
+        let (rates, rate, flow) = (&member.rates, self.rate.clone(), self.flow);
         if rate.line.used() == 0 && self.pay().is_ok() {
             return Ok(());
         }
@@ -191,18 +197,15 @@ impl Charge {
             AdmissionEvent::RateWarned.count();
             return Ok(());
         }
-        let before = member.rates.waiting.fetch_add(weight, Relaxed);
-        let _waiting = Waiting(&member.rates.waiting, weight);
-        if before >= member.config.memory().connections / 2 && rate.line.used() > 0 {
+        let path = [Arc::as_ptr(&rate) as u64, flow.client, flow.lane];
+        let Some(_place) = rates.join(path, weight, member.config.memory().pool / 2) else {
             AdmissionEvent::RateRefused.count();
             return Err(ApiError::RequestTooManyRequests);
-        }
+        };
         AdmissionEvent::RateDelayed.count();
-        let _turn = rate
-            .line
-            .enter(self.flow, 1, self.operations * QUANTUM)
-            .await;
-        while !rate.has_ended()
+        let _turn = rate.line.enter(flow, 1, self.operations * QUANTUM).await;
+        let is_set = || rate.lasts() && rates.all.read().iter().any(|it| Arc::ptr_eq(it, &rate));
+        while is_set()
             && let Err(missing) = self.pay()
         {
             if member.stopping.is_cancelled() {
@@ -251,23 +254,22 @@ impl Drop for Charge {
 }
 
 impl Rate {
-    fn new(rule: &LimitRule, is_for_gets: bool) -> Self {
-        Self {
+    fn new(rule: &LimitRule, is_for_gets: bool) -> Arc<Self> {
+        Arc::new(Self {
             rule: rule.clone(),
             client: ClientName::parse(&rule.client),
             is_for_gets,
-            is_removed: AtomicBool::new(false),
             line: FairQueue::new(Window::fixed(1)),
             bucket: Mutex::new(Bucket {
                 paid_off: Instant::now(),
                 last_read_bytes: rule.limit.max(1),
                 next_warning: Instant::now(),
             }),
-        }
+        })
     }
 
-    fn has_ended(&self) -> bool {
-        self.is_removed.load(Relaxed) || has_expired(&self.rule, unix_millis() as i64)
+    fn lasts(&self) -> bool {
+        !has_expired(&self.rule, unix_millis() as i64)
     }
 
     fn time_for(&self, amount: u64) -> Duration {
@@ -279,24 +281,10 @@ impl Rate {
         if now >= bucket.next_warning {
             bucket.next_warning = now + WARNING_INTERVAL;
             drop(bucket);
-            let (rule, enforced) = (describe(&self.rule), !self.rule.only_warns);
+            let (rule, enforced) = (rules::describe(&self.rule), !self.rule.only_warns);
             tracing::warn!(rule, enforced, "requests exceed a rate limit");
         }
     }
-}
-
-/// Whether a request's key and range end select any key with a prefix.
-fn overlaps(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
-    key.starts_with(prefix) || key < prefix && (range_end == [0] || range_end > prefix)
-}
-
-/// Whether they select only such keys.
-fn is_within(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
-    let next = prefix
-        .split_last()
-        .map(|(last, rest)| [rest, &[last.wrapping_add(1)]].concat());
-    let ends_inside = range_end.is_empty() || range_end.starts_with(prefix);
-    key.starts_with(prefix) && (ends_inside || next.is_some_and(|next| next == range_end))
 }
 
 #[cfg(test)]
@@ -304,21 +292,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_covered_if_it_can_contain_a_key_with_the_prefix() {
-        for (key, end, expected) in [
-            ("b/1", "", true),
-            ("b", "", false),
-            ("a", "b/", false),
-            ("a", "b/0", true),
-            ("\0", "\0", true),
-            ("b0", "\0", false),
-        ] {
-            assert_eq!(
-                overlaps(b"b/", key.as_bytes(), end.as_bytes()),
-                expected,
-                "{key}..{end}"
-            );
-        }
+    fn a_full_backlog_leaves_room_for_other_lanes_clients_and_rates() {
+        let (rates, mut places) = (Rates::default(), Vec::new());
+        let mut fill = |path| {
+            let before = places.len();
+            places.extend(std::iter::from_fn(|| rates.join(path, 1, 1200)));
+            places.len() - before
+        };
+        assert_eq!([fill([1, 1, 1]), fill([1, 1, 2])], [300, 75]);
+        assert_eq!((3..100).map(|lane| fill([1, 1, lane])).sum::<usize>(), 25);
+        assert_eq!(fill([1, 2, 1]), 100);
+        assert_eq!(
+            (3..100).map(|client| fill([1, client, 1])).sum::<usize>(),
+            100
+        );
+        assert_eq!(fill([2, 1, 1]), 150);
+        drop(places);
+        assert!(rates.backlogs.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -328,7 +318,7 @@ mod tests {
             limit: 1000,
             ..LimitRule::default()
         };
-        let rate = Arc::new(Rate::new(&rule, false));
+        let rate = Rate::new(&rule, false);
         let read = || Charge {
             rate: rate.clone(),
             flow: Flow::default(),

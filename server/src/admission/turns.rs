@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The work of a lane in one round: about 30 small calls.
-pub(super) const QUANTUM: u64 = 512 << 10;
+pub const QUANTUM: u64 = 512 << 10;
 /// How many idle lanes keep their debt, beyond one for each lane with a backlog.
 const IDLE_LANES_MAX: usize = 64;
 

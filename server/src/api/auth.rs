@@ -1,7 +1,13 @@
 //! The Auth service: logins, users, roles, and switching authentication on and off.
 
 use super::{generated::auth_server::Auth, timing::record_duration};
-use crate::{actor::Actor, error::ApiError, rpc, services::Services};
+use crate::{
+    actor::Actor,
+    admission::{Flow, QUANTUM},
+    error::ApiError,
+    rpc,
+    services::Services,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use std::{sync::Arc, time::Instant};
@@ -218,7 +224,7 @@ async fn status(
 /// Ignores any token: the caller is not authenticated yet.
 async fn authenticate(
     services: Arc<Services>,
-    _: Actor,
+    actor: Actor,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
     // An operator needs a login to repair a full member, so it is shed only if it would hang.
@@ -227,7 +233,7 @@ async fn authenticate(
         member.shedding.check()?;
     }
     let user = request.name.clone();
-    let login = Box::pin(login(&services, request)).await;
+    let login = Box::pin(login(&services, Flow::of(member, &actor, b""), request)).await;
     if let Err(error) = &login
         && *error != ApiError::AuthNotEnabled
     {
@@ -244,6 +250,7 @@ async fn authenticate(
 /// is repeated against the new hash.
 async fn login(
     services: &Services,
+    flow: Flow,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, ApiError> {
     let pb::AuthenticateRequest { name, password } = request;
@@ -260,9 +267,15 @@ async fn login(
                 None => (None, 0),
             }
         };
+        let queue = match name.as_str() {
+            "root" => &services.root_logins,
+            _ => &services.logins,
+        };
+        let turn = queue.enter(flow, 1, QUANTUM).await;
         if !services.passwords.verify(password.clone(), hash).await? {
             return Err(ApiError::AuthFailed);
         }
+        drop(turn);
         let given = match &*services.member.tokens {
             Tokens::Simple(_) => simple_token(services, &name, password_index).await,
             Tokens::Jwt(jwt) => {

@@ -3,13 +3,13 @@
 //! so the same permissions, quota and limits apply.
 
 use super::{kv, lease, txn, watch::status_of};
-use crate::{actor::Actor, services::Services, watch::stream::WatchStream};
+use crate::{actor::Actor, services::Services, watch::stream::WatchStream, write::demand::Demand};
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
     stream::{self, Iter},
 };
-use std::{array::IntoIter, collections::VecDeque, sync::Arc};
+use std::{array::IntoIter, collections::VecDeque, future::pending, sync::Arc};
 use sternpost_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     mvccpb,
@@ -30,6 +30,8 @@ pub struct InProcessClient {
     services: Arc<Services>,
     actor: Actor,
     shed: CancellationToken,
+    /// Whether the rates of `sternpost limit` apply to transactions.
+    pub has_rates: bool,
 }
 
 impl InProcessClient {
@@ -40,6 +42,7 @@ impl InProcessClient {
             services,
             actor,
             shed,
+            has_rates: true,
         }
     }
 
@@ -63,10 +66,29 @@ impl InProcessClient {
 
     /// Executes a transaction that writes.
     pub async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        let cost = txn::check(&self.services, &request).await?;
-        Ok(txn::write(&self.services, &self.actor, request, cost, None)
-            .await?
-            .1)
+        self.txn_unless(pending(), request).await
+    }
+
+    /// Like [`Self::txn`], but gives up if `gone` completes before the transaction is proposed.
+    pub async fn txn_unless(
+        &self,
+        gone: impl Future<Output = ()>,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, Status> {
+        let (services, actor) = (&*self.services, &self.actor);
+        let cost = txn::check(services, &request).await?;
+        let payer = if self.has_rates {
+            actor
+        } else {
+            &Actor::System
+        };
+        let demand = Demand::of_txn(&services.member, payer, &request, cost);
+        let mut ticket = tokio::select! {
+            biased;
+            () = gone => return Err(Status::cancelled("the caller has gone")),
+            ticket = services.writes.admit(actor, demand) => ticket?,
+        };
+        txn::propose(services, actor, &mut ticket, request, None).await
     }
 
     /// Deletes a key.

@@ -25,6 +25,7 @@ use sternpost_proto::{
     mvccpb,
 };
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 /// Separates the name from the lease ID.
@@ -119,8 +120,10 @@ impl QueueEntry {
         lease: i64,
         value: Bytes,
     ) -> Result<EnterResult, Status> {
-        let put = Self::put(caller.clone(), queue.clone(), lease, value);
-        // A separate task runs the transaction to completion. Otherwise a caller that disconnects
+        let gone = CancellationToken::new();
+        let _present = gone.clone().drop_guard();
+        let put = Self::put(caller.clone(), gone, queue.clone(), lease, value);
+        // A separate task completes a proposed transaction. Otherwise a caller that disconnects
         // midway would leave its key in the queue.
         let entered = tokio::spawn(put).await;
         entered.map_err(|error| Status::internal(error.to_string()))?
@@ -128,6 +131,7 @@ impl QueueEntry {
 
     async fn put(
         caller: InProcessClient,
+        gone: CancellationToken,
         queue: Queue,
         lease: i64,
         value: Bytes,
@@ -145,7 +149,7 @@ impl QueueEntry {
             success: vec![operation(Request::RequestPut(put)), oldest()],
             failure: vec![operation(Request::RequestRange(point(&key))), oldest()],
         };
-        let answer = caller.txn(request).await?;
+        let answer = caller.txn_unless(gone.cancelled(), request).await?;
         let mut existing = answer.responses.into_iter().map(first_of);
         let (own, oldest) = (existing.next().flatten(), existing.next().flatten());
         let now = answer.header.map_or(0, |header| header.revision);
@@ -241,7 +245,9 @@ impl Drop for LeaveOnDrop {
         self.0.take_if(|entry| entry.caller.is_shed());
         // If there is no Tokio runtime, the process is exiting. The key then remains until its
         // lease expires.
-        if let (Some(entry), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+        if let (Some(mut entry), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            // Other clients wait for this key to go, and its creation has paid already.
+            entry.caller.has_rates = false;
             runtime.spawn(async move {
                 if let Err(error) = entry.leave().await {
                     tracing::debug!(%error, "lock queue: cannot delete the key of a waiting client; it remains until its lease expires");

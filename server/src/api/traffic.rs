@@ -1,10 +1,19 @@
 //! Observes the calls on all members, for `sternpost top` and the console.
 
-use crate::{actor::Actor, services::Services};
+use crate::{
+    actor::Actor,
+    member::Member,
+    rpc::waiting_calls,
+    services::Services,
+    watch::response::{FIELDS_BYTES, Response},
+};
 use futures_util::future::{join, join_all};
 use std::{sync::Arc, time::Duration};
-use sternpost_inspect::traffic::summarize;
-use sternpost_proto::sternpostpb as pb;
+use sternpost_inspect::traffic::{event_key, summarize};
+use sternpost_proto::{
+    etcdserverpb::{WatchRequest, watch_request::RequestUnion},
+    sternpostpb as pb,
+};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -63,7 +72,51 @@ pub async fn of_member(
     })?;
     // A shutdown ends the observation early.
     let _ = timeout(window, member.stopping.cancelled()).await;
+    waiting_calls().for_each(|row| observation.add(row));
     Ok(observation.finish())
+}
+
+/// Counts the watches of a stream by prefix, while the member is observed.
+pub struct WatchTraffic(pub Arc<Member>, pub Actor);
+
+impl WatchTraffic {
+    /// Counts a new watch as a request.
+    pub fn received(&self, request: &WatchRequest) {
+        if self.0.traffic.is_observed()
+            && let Some(RequestUnion::CreateRequest(create)) = &request.request_union
+        {
+            self.record(&create.key, 1, 0);
+        }
+    }
+
+    /// Counts each list of events under the prefix of its first key.
+    pub fn sent(&self, responses: &[Response]) {
+        if !self.0.traffic.is_observed() {
+            return;
+        }
+        for response in responses {
+            if let Response::Events(events) = response {
+                let bytes = events.watch_ids.len() * (FIELDS_BYTES + events.encoded.len());
+                self.record(
+                    event_key(&events.encoded).unwrap_or_default(),
+                    0,
+                    bytes as u64,
+                );
+            }
+        }
+    }
+
+    fn record(&self, key: &[u8], requests: u64, sent_bytes: u64) {
+        if let Self(member, Actor::Client(client)) = self {
+            let caller = client.caller(member.node.reads().view().auth());
+            let counts = pb::TrafficRow {
+                requests,
+                sent_bytes,
+                ..Default::default()
+            };
+            member.traffic.record(&caller, "Watch", key, counts);
+        }
+    }
 }
 
 fn window(request: pb::TrafficRequest) -> Result<Duration, Status> {

@@ -1,7 +1,7 @@
 //! The Watch service. Events are already encoded and shared between watchers, so only the fields
 //! before them are encoded for each watch.
 
-use super::generated::watch_server::Watch;
+use super::{generated::watch_server::Watch, traffic::WatchTraffic};
 use crate::{
     actor::Actor,
     error::ApiError,
@@ -14,7 +14,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::encoding::{bool, int64, message};
 use std::{
     sync::Arc,
@@ -49,6 +49,9 @@ fn open(
     let Services { member, hubs, .. } = &*services;
     let needs_leader = requests.needs_leader;
     let interval = with_jitter(member.config.progress_notify_interval());
+    let traffic = Arc::new(WatchTraffic(member.clone(), actor.clone()));
+    let incoming = traffic.clone();
+    let requests = requests.inspect_ok(move |request| incoming.received(request));
     let mut batches = WatchStream::open(hubs.current(), actor, requests, needs_leader, interval);
     let mut replies = Vec::new().into_iter();
     Box::pin(stream::poll_fn(move |cx| {
@@ -59,7 +62,10 @@ fn open(
             // An idle stream doesn't keep the list of its last batch.
             replies = Vec::new().into_iter();
             match ready!(batches.poll_next_unpin(cx)) {
-                Some(Ok(batch)) => replies = encode(batch).into_iter(),
+                Some(Ok(batch)) => {
+                    traffic.sent(&batch.responses);
+                    replies = encode(batch).into_iter();
+                }
                 Some(Err(ended)) => {
                     if matches!(ended, Ended::Requests(_)) {
                         let failures = &services.member.metrics.network.stream_failures;

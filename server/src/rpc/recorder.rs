@@ -12,7 +12,7 @@ use std::{net::SocketAddr, sync::Arc, time::Instant};
 use sternpost_auth::Credentials;
 use sternpost_inspect::{
     Caller, ClientMeter,
-    traffic::{REQUEST_HEAD_BYTES, Traffic},
+    traffic::{REQUEST_HEAD_BYTES, Traffic, flow, request_key},
 };
 use sternpost_metrics::Method;
 use sternpost_proto::sternpostpb::TrafficRow;
@@ -121,10 +121,24 @@ impl CallRecorder {
         if let Some(meter) = &self.meter {
             meter.sent(bytes);
         }
-        self.observe(|| TrafficRow {
-            sent_bytes: bytes,
+        // `api/traffic.rs` counts the events of watches, each under its own prefix.
+        if self.traffic().is_some() && self.method_name() != "Watch" {
+            self.observe(|| TrafficRow {
+                sent_bytes: bytes,
+                ..TrafficRow::default()
+            });
+        }
+    }
+
+    /// The row of a call that has no response yet. The calls of `top` itself have none.
+    pub fn waiting_row(&self) -> Option<TrafficRow> {
+        let counts = TrafficRow {
+            waiting: 1,
+            slowest_micros: self.started.elapsed().as_micros() as u64,
             ..TrafficRow::default()
-        });
+        };
+        let is_shown = self.traffic().is_some() && self.method_name() != "Traffic";
+        is_shown.then(|| flow(&self.caller(), self.method_name(), self.key(), counts))
     }
 
     /// Records the result. Further calls have no effect.
@@ -174,16 +188,30 @@ impl CallRecorder {
     }
 
     fn observe(&self, counts: impl FnOnce() -> TrafficRow) {
-        let origin = &self.origin;
-        if let Some(traffic) = origin.traffic.as_ref().filter(|it| it.is_observed()) {
-            let credentials = origin.credentials.as_ref();
-            let caller = Caller {
-                user: credentials.and_then(|it| it.resolved_user().cloned()),
-                certificate: origin.certificate.clone(),
-                address: origin.remote.map(|it| it.ip()),
-            };
-            traffic.record(&caller, &self.method.path, &self.message, counts());
+        if let Some(traffic) = self.traffic() {
+            traffic.record(&self.caller(), self.method_name(), self.key(), counts());
         }
+    }
+
+    fn traffic(&self) -> Option<&Traffic> {
+        self.origin.traffic.as_deref().filter(|it| it.is_observed())
+    }
+
+    fn caller(&self) -> Caller {
+        let credentials = self.origin.credentials.as_ref();
+        Caller {
+            user: credentials.and_then(|it| it.resolved_user().cloned()),
+            certificate: self.origin.certificate.clone(),
+            address: self.origin.remote.map(|it| it.ip()),
+        }
+    }
+
+    fn method_name(&self) -> &str {
+        self.method.path.rsplit('/').next().unwrap_or_default()
+    }
+
+    fn key(&self) -> &[u8] {
+        request_key(self.method_name(), &self.message).unwrap_or_default()
     }
 
     fn count_start(&mut self) {

@@ -5,6 +5,7 @@
 mod request_key;
 mod summary;
 
+pub use request_key::{event_key, find as request_key};
 pub use summary::{load, summarize};
 
 use crate::{Caller, frequent::FrequentPrefixes, prefix::group};
@@ -68,18 +69,10 @@ impl Traffic {
         })
     }
 
-    /// Adds the numbers in `counts` to the flow of a call. `request` may be truncated.
-    pub fn record(&self, caller: &Caller, path: &str, request: &[u8], counts: TrafficRow) {
-        let method = path.rsplit('/').next().unwrap_or(path);
-        let key = request_key::find(method, request).unwrap_or_default();
+    /// Adds the numbers in `counts` to the flow of a call whose first key is `key`.
+    pub fn record(&self, caller: &Caller, method: &str, key: &[u8], counts: TrafficRow) {
         let key = &key[..key.len().min(KEY_BYTES_MAX)];
-        let row = TrafficRow {
-            client: caller.name().to_string(),
-            address: caller.address().to_string(),
-            method: method.to_owned(),
-            prefix: Bytes::copy_from_slice(group(key)),
-            ..counts
-        };
+        let row = flow(caller, method, key, counts);
         for tally in self.open.lock().iter_mut().flatten() {
             tally.flows.add(row.clone(), FLOWS_MAX);
             if row.requests > 0 && !key.is_empty() {
@@ -89,7 +82,25 @@ impl Traffic {
     }
 }
 
+/// Gives `counts` the names of a call.
+pub fn flow(caller: &Caller, method: &str, key: &[u8], counts: TrafficRow) -> TrafficRow {
+    TrafficRow {
+        client: caller.name().to_string(),
+        address: caller.address().to_string(),
+        method: method.to_owned(),
+        prefix: Bytes::copy_from_slice(group(key)),
+        ..counts
+    }
+}
+
 impl Observation<'_> {
+    /// Adds a [`flow`] to this observation alone.
+    pub fn add(&self, row: TrafficRow) {
+        if let Some(tally) = &mut self.traffic.open.lock()[self.place] {
+            tally.flows.add(row, FLOWS_MAX);
+        }
+    }
+
     /// The flows and the hottest keys since the beginning.
     pub fn finish(self) -> TrafficResponse {
         let tally = self.traffic.open.lock()[self.place].replace(Tally::default());
@@ -122,9 +133,7 @@ impl Drop for Observation<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prost::Message as _;
     use std::net::Ipv4Addr;
-    use sternpost_proto::etcdserverpb::PutRequest;
 
     #[test]
     fn the_flows_are_bounded_and_no_call_is_lost() {
@@ -136,20 +145,11 @@ mod tests {
                 address: Some(Ipv4Addr::from(address).into()),
                 ..Caller::default()
             };
-            let put = PutRequest {
-                key: format!("/a/{address}").into(),
-                ..PutRequest::default()
-            };
             let counts = TrafficRow {
                 requests: 1,
                 ..TrafficRow::default()
             };
-            traffic.record(
-                &caller,
-                "/etcdserverpb.KV/Put",
-                &put.encode_to_vec(),
-                counts,
-            );
+            traffic.record(&caller, "Put", format!("/a/{address}").as_bytes(), counts);
         }
         let own = observation.finish();
         assert!(!traffic.is_observed() && own.flows.len() == FLOWS_MAX + 1);

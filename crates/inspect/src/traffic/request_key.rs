@@ -1,9 +1,9 @@
-//! Finds the first key in an encoded request, which may be truncated.
+//! Finds the first key in an encoded request or list of events, which may be truncated.
 
 use sternpost_proto::delimited_fields;
 
 /// The key of a range, put or deletion, or the first key of a transaction. A lock has its name.
-pub(super) fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
+pub fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
     const COMPARE: u32 = 1;
     const COMPARED_KEY: u32 = 3;
     const NESTED_TXN: u32 = 4;
@@ -18,6 +18,13 @@ pub(super) fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
         },
         _ => None,
     }
+}
+
+/// The key of the first event in an encoded `WatchResponse`.
+pub fn event_key(response: &[u8]) -> Option<&[u8]> {
+    const EVENTS: u32 = 11;
+    const KEY_VALUE: u32 = 2;
+    field(field(field(response, EVENTS)?, KEY_VALUE)?, 1)
 }
 
 fn field(message: &[u8], wanted: u32) -> Option<&[u8]> {

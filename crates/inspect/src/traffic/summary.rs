@@ -35,6 +35,7 @@ impl Rows {
         }
         let sum = self.0.entry(names).or_default();
         sum.requests += row.requests;
+        sum.waiting += row.waiting;
         sum.errors += row.errors;
         sum.received_bytes += row.received_bytes;
         sum.sent_bytes += row.sent_bytes;
@@ -52,7 +53,12 @@ impl Rows {
             ..sum
         });
         let mut rows: Vec<_> = rows.collect();
-        rows.sort_by_key(|it| Reverse(load(it.requests, it.received_bytes + it.sent_bytes)));
+        rows.sort_by_key(|it| {
+            Reverse(load(
+                it.requests + it.waiting,
+                it.received_bytes + it.sent_bytes,
+            ))
+        });
         rows
     }
 }
