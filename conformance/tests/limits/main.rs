@@ -3,6 +3,7 @@
 mod descriptors;
 mod http2;
 mod instructions;
+mod loads;
 mod memory;
 mod priority;
 mod readers;
