@@ -37,11 +37,11 @@ pub mod wal;
 pub use apply::{ChangeItem, ChangeReader, Changes, Feed, FeedItem, FeedReader, Published};
 pub use consensus::{MemberProgress, MembershipChange, Progress, roster};
 pub use node::{
-    InitialCluster, Inspected, LogBuilder, LogReader, NodeOptions, NodeStatus, Prepared, RaftNode,
-    Scrubber, inspect, purge_log,
+    InitialCluster, Inspected, LogBuilder, LogReader, NewestState, NodeOptions, NodeStatus,
+    Prepared, RaftNode, Scrubber, inspect, purge_log,
 };
 pub use space::{Admitted, EXHAUSTED, Growth, NoRoom, Space};
-pub use state::{Stores, is_older_copy};
+pub use state::Stores;
 pub use types::{
     AppendGuard, Bootstrap, Identity, LeaderPreference, Leadership, MembershipError, Observer,
     OpenError, ProposalGuard, ProposeError, ReadIndexError, TransferDirection, TransferError,

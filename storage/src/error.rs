@@ -7,8 +7,8 @@
 use thiserror::Error;
 
 /// Tells the operator how to recover from a corrupt store.
-pub(crate) const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
-    from the cluster and add it again with an empty data directory";
+pub const ADVICE: &str = "Put the original files back, or run `sternpost check DATA-DIR`, which \
+    prints the commands that replace or restore this member";
 
 /// The reason for rejecting a request, with one variant per etcd error.
 /// `server/src/error.rs` maps them to etcd's error codes and messages.
@@ -150,14 +150,6 @@ pub enum Fault {
         /// The reason.
         detail: String,
     },
-}
-
-impl Fault {
-    /// Whether the message tells the operator how to recover from damaged data.
-    #[must_use]
-    pub fn has_remedy(&self) -> bool {
-        matches!(self, Self::DamagedFiles(_) | Self::MissingFile { .. })
-    }
 }
 
 /// The reason why a read failed.

@@ -2,10 +2,11 @@
 
 use crate::{
     error::Fault,
+    layout,
     snapshot::{StoreSummary, inspection_options},
     state_machine::StateMachine,
 };
-use std::{fs::File, io, path::Path};
+use std::{io, path::Path};
 
 /// Opens the received store in `dir`, whose files must already be verified. Compares its state with
 /// the summary that the sender announced, and marks the store as installed. On return, the store is
@@ -35,7 +36,7 @@ fn seal(mut machine: StateMachine, summary: &StoreSummary, dir: &Path) -> Result
     #[cfg(feature = "testing")]
     save_memory(&machine, dir)?;
     drop(machine);
-    sync(dir).map_err(|error| fault_at(dir, &error))
+    layout::sync_dir(dir).map_err(|error| fault_at(dir, &error))
 }
 
 /// Saves an in-memory store to `dir` again, because the `INSTALLED` marker was written only to
@@ -56,22 +57,4 @@ fn save_memory(machine: &StateMachine, dir: &Path) -> Result<(), Fault> {
 
 fn fault_at(dir: &Path, error: &io::Error) -> Fault {
     Fault::Backend(format!("{}: {error}", dir.display()))
-}
-
-/// Makes the entries of a directory durable.
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn syncing_a_missing_directory_fails() {
-        let dir = tempfile::tempdir().unwrap();
-        sync(dir.path()).unwrap();
-        let error = sync(&dir.path().join("missing")).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::NotFound);
-    }
 }

@@ -30,6 +30,7 @@ pub mod ids;
 mod import;
 mod install;
 mod journal;
+pub mod layout;
 mod lease;
 pub mod limits;
 mod lineage;

@@ -1,7 +1,8 @@
 //! Operations on the store of a member that isn't running.
 
 use crate::{
-    backend::{self, get_owned},
+    Entry, ReadView, StatePoint,
+    backend::{self, Layered, get_owned},
     check,
     error::Fault,
     ids::LogMark,
@@ -14,6 +15,7 @@ use crate::{
     state_machine::StateMachine,
     volume::Reserve,
 };
+use std::{slice, sync::Arc};
 
 /// The result of checking a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub struct CheckedStore {
 }
 
 /// Checks a whole store: first the checksums of its files, then all rows. Calls
-/// `on_row` with the size of each row. Writes nothing except RocksDB's info log.
+/// `on_row` with the size of each row. Writes nothing.
 pub fn check(options: &StorageOptions, on_row: &mut dyn FnMut(u64)) -> Result<CheckedStore, Fault> {
     let store = backend::open_read_only(options)?;
     let read = &*store;
@@ -55,6 +57,50 @@ pub fn check(options: &StorageOptions, on_row: &mut dyn FnMut(u64)) -> Result<Ch
         keys: found.keys,
         events: found.events,
     })
+}
+
+/// Applies log entries to a store without changing its files. The changes stay in memory.
+pub struct Replay {
+    machine: StateMachine,
+    /// The state of the files, if they have any entry, and the state after each further entry.
+    pub points: Vec<StatePoint>,
+    /// The number of events that the entries have added to the history.
+    pub events: u64,
+}
+
+impl Replay {
+    /// Starts from the files of a store, or from an empty store.
+    pub fn open(store: Option<&StorageOptions>) -> Result<Self, Fault> {
+        let base = store.map(backend::open_read_only).transpose()?;
+        let machine = StateMachine::on(Arc::new(Layered::new(base)))?;
+        let first = machine
+            .applied()
+            .map(|_| machine.read_handle().view().point());
+        Ok(Self {
+            machine,
+            points: Vec::from_iter(first),
+            events: 0,
+        })
+    }
+
+    /// The last applied entry.
+    pub fn applied(&self) -> Option<LogMark> {
+        self.machine.applied()
+    }
+
+    /// Applies the next entry.
+    pub fn apply(&mut self, entry: &Entry) -> Result<(), Fault> {
+        let batch = self.machine.apply_batch(slice::from_ref(entry))?;
+        let revisions = batch.outcomes.iter().filter_map(|it| it.events.as_ref());
+        self.events += revisions.map(|it| it.events.len() as u64).sum::<u64>();
+        self.points.push(batch.view.point());
+        Ok(())
+    }
+
+    /// Returns the resulting state.
+    pub fn finish(self) -> Arc<ReadView> {
+        self.machine.read_handle().view()
+    }
 }
 
 /// Deletes compacted rows and rewrites the files to reclaim their space.

@@ -12,22 +12,21 @@ use std::{
 };
 use sternpost_bolt::{Layout, Writer};
 use sternpost_datadir::{
+    inventory::{Holding, Inventory},
     snapshot::{self, File},
-    takeover::etcd_database,
 };
-use sternpost_raft::Stores;
+use sternpost_storage::layout;
 
 /// The copy is written in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Returns the path of etcd's database in `data_dir`. Returns `None` if there is no such file, or
 /// if the directory already holds a Sternpost store.
-pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
-    let member = data_dir.join("member");
-    let Some(database) = etcd_database(&member).filter(|path| path.is_file()) else {
-        return Ok(None);
-    };
-    Ok((!Stores::new(member.join("state")).exist()?).then_some(database))
+pub fn of_etcd(data_dir: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let found = Inventory::of(&layout::member(data_dir), None)?;
+    Ok(found
+        .etcd_database
+        .filter(|path| found.holding == Holding::Etcd && path.is_file()))
 }
 
 /// Rewrites a database; returns its file size before and after.
@@ -116,9 +115,7 @@ fn replace(original: &fs::File, copy: &Path, path: &Path) -> io::Result<()> {
     if (made.uid(), made.gid()) != (found.uid(), found.gid()) {
         chown(copy, Some(found.uid()), Some(found.gid()))?;
     }
-    fs::rename(copy, path)?;
-    let dir = path.parent().unwrap_or(Path::new("."));
-    fs::File::open(dir)?.sync_all()
+    layout::rename(copy, path)
 }
 
 #[cfg(test)]
@@ -168,6 +165,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = database(dir.path());
         fs::create_dir(dir.path().join("member/state.1")).unwrap();
+        fs::write(dir.path().join("member/state.1/CURRENT"), "").unwrap();
         assert_eq!(of_etcd(dir.path()).unwrap(), None);
         assert!(path.exists());
     }

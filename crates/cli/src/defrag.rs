@@ -36,14 +36,14 @@ impl Defrag {
 
 fn defragment(dir: &Path) -> anyhow::Result<()> {
     let start = Instant::now();
-    let etcd = database::of_etcd(dir).map_err(|error| anyhow!("{}: {error}", dir.display()))?;
+    let etcd = database::of_etcd(dir)?;
     let (path, (before, after)) = match etcd {
         Some(path) => {
             let sizes = database::defragment(&path)?;
             (path, sizes)
         }
         None => {
-            let stopped = StoppedMember::open(dir, None)?;
+            let stopped = StoppedMember::open(dir)?;
             let options = StorageOptions {
                 open_files_max: descriptors::tables_max(),
                 ..StorageOptions::at(&stopped.store)

@@ -20,8 +20,9 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use sternpost_datadir::inventory::Inventory;
 use sternpost_migrate::{Equal, MigrateOptions, MigrateProgress, Report, StopSignal};
-use sternpost_raft::Stores;
+use sternpost_storage::layout;
 
 /// Copies a running cluster, with all revisions, leases and users, while clients keep writing to
 /// it. Once the copy is ready, stop the writers, finish with Ctrl-C, and start the member on the
@@ -240,18 +241,11 @@ fn change_format(line: &Migrate) -> Result<String, Failure> {
             "target version {version:?} not supported. Minimal \"3.5\""
         )));
     }
-    let member = Path::new(dir).join("member");
-    let stores = Stores::new(member.join("state"));
-    let is_ours = stores
-        .exist()
-        .map_err(|error| Failure::Work(format!("{dir}: {error}")))?;
-    if !is_ours {
-        let why = match sternpost_datadir::takeover::etcd_database(&member).is_some() {
-            true => "contains data of etcd: use etcd's own etcdutl",
-            false => "contains no data",
-        };
-        return Err(Failure::Work(format!("{dir} {why}")));
-    }
+    let dir = Path::new(dir);
+    let found = Inventory::of(&layout::member(dir), None);
+    found
+        .and_then(|it| it.check_ours(dir))
+        .map_err(Failure::work)?;
     match number {
         (3, 7) => {
             eprintln!("storage version up-to-date: 3.7");
@@ -299,6 +293,7 @@ mod tests {
     fn exit_codes_match_etcdutl_migrate() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("member/state")).unwrap();
+        std::fs::write(dir.path().join("member/state/CURRENT"), "").unwrap();
         let dir = dir.path().display().to_string();
         for (words, code) in [
             (vec![], 1),

@@ -41,6 +41,7 @@ fn expected_arguments(command: &str) -> &'static str {
         .try_fold(&all, |above, name| above.find_subcommand(name));
     match found.and_then(|it| it.get_positionals().next()) {
         None => "takes only flags",
+        Some(_) if command == "check" => "requires a data directory or --backup-url",
         Some(argument) if argument.is_required_set() || CHECKED_LATE.contains(&command) => {
             "requires exactly one argument"
         }
@@ -171,11 +172,12 @@ mod tests {
             assert!(failure.text().starts_with(why), "{}", failure.text());
             assert_eq!(failure.code(), 1, "{spelling}");
         }
-        for spelling in ["snapshot status", "snapshot restore a b", "check"] {
+        for spelling in ["snapshot status", "snapshot restore a b"] {
             let failure = refused(spelling);
             assert!(failure.text().contains(" requires exactly one argument"));
             assert_eq!(failure.code(), 128, "{spelling}");
         }
+        assert_eq!(refused("check").code(), 128);
         let usage = "\nRun 'etcdutl snapshot status --help' for usage.";
         assert!(refused("snapshot status --rev 5").text().ends_with(usage));
     }

@@ -3,12 +3,14 @@
 use super::{
     backup::{IdentityFlag, MomentFlags, Recovery},
     bump::{Bump, BumpFlags},
+    check::Directory,
     failure::Failure,
     log,
     member::MemberFlags,
     print::{self, Field},
     progress::progress,
 };
+use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use std::{
     ffi::OsString,
@@ -17,8 +19,11 @@ use std::{
 };
 use sternpost_backup::{Name, is_encrypted, lineage};
 use sternpost_config::{Config, names, urls_of};
-use sternpost_datadir::bootstrap;
-use sternpost_datadir::snapshot::{self, Compactions, File};
+use sternpost_datadir::snapshot::{self, Compactions, Export, File};
+use sternpost_datadir::{
+    bootstrap,
+    inventory::{Holding, Inventory},
+};
 use sternpost_proto::internal::timeline::Cause;
 use sternpost_storage::Importer;
 
@@ -54,7 +59,7 @@ Examples:
   {bin} snapshot status backup.db
   {bin} snapshot status backup.db --write-out json")]
 pub struct Status {
-    /// Snapshot file
+    /// Snapshot file; may be compressed with gzip, zstd or zip
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
 }
@@ -65,6 +70,7 @@ pub struct Status {
 #[command(after_help = "\
 Examples:
   {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd
+  {bin} snapshot restore /var/lib/etcd.damaged --name m1 --data-dir /var/lib/etcd
   {bin} snapshot restore s3://backups/etcd --name m1 --data-dir /var/lib/etcd
   {bin} snapshot restore /backups/etcd --at-time 2026-12-24T10:15:00Z --name m1 --data-dir /var/lib/etcd
 
@@ -72,9 +78,13 @@ Examples:
     --initial-advertise-peer-urls http://10.0.0.1:2380 \\
     --initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380")]
 pub struct Restore {
-    /// Snapshot file, or the directory or URL of backups
-    #[arg(value_name = "FILE|URL", value_hint = clap::ValueHint::FilePath)]
+    /// Snapshot file, the directory or URL of backups, or the data directory of a stopped member,
+    /// which is read as far as it is intact and never changed
+    #[arg(value_name = "FILE|URL|DIR", value_hint = clap::ValueHint::AnyPath)]
     file: PathBuf,
+    /// Raft log directory of the stopped member, if it used --wal-dir
+    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
+    source_wal_dir: Option<PathBuf>,
     #[command(flatten)]
     moment: MomentFlags,
     #[command(flatten)]
@@ -98,7 +108,7 @@ Examples:
   {bin} hashkv backup.db
   {bin} hashkv backup.db --rev 1200")]
 pub struct HashKv {
-    /// Snapshot file
+    /// Snapshot file; may be compressed with gzip, zstd or zip
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
     /// Newest revision to hash; 0 means the newest revision in the file
@@ -199,12 +209,21 @@ impl Restore {
         (is_backup || text.contains("://") || self.file.is_dir()).then_some(text)
     }
 
+    /// Whether the argument is, or is meant to be, the directory of a member.
+    fn is_data_dir(&self) -> anyhow::Result<bool> {
+        if self.source_wal_dir.is_some() || !self.file.is_dir() {
+            return Ok(self.source_wal_dir.is_some());
+        }
+        Ok(Inventory::find(&self.file, None)?.holding != Holding::Nothing)
+    }
+
     fn run(&self) -> Result<String, Failure> {
         let bump = self.bump.bump()?;
         let config = self.member.config().map_err(Failure::work)?;
         bootstrap::check(&config).map_err(Failure::work)?;
         log::start()?;
-        let restored = match self.location() {
+        let is_data_dir = self.is_data_dir().map_err(Failure::work)?;
+        let restored = match self.location().filter(|_| !is_data_dir) {
             Some(url) => self.moment.open(url, &self.identity).and_then(|source| {
                 restore_backup(
                     Recovery::open(&source, self.moment.moment())?,
@@ -218,6 +237,8 @@ impl Restore {
                     "--timeline, --at-point, --at-revision and --at-time need the directory or URL of backups".to_owned(),
                 ));
             }
+            None if is_data_dir => Directory::read(&self.file, self.source_wal_dir.as_deref())
+                .and_then(|source| restore_directory(&source, &config, bump)),
             None => restore_file(&self.file, &config, bump, self.skip_hash_check),
         };
         restored.map_err(Failure::work)?;
@@ -234,11 +255,42 @@ fn restore_backup(
     bump: Bump,
 ) -> anyhow::Result<()> {
     let known = recovery.highest_revision();
-    restore(config, bump, known, |store| recovery.restore(store))?;
+    restore(config, bump, known, |store, _| recovery.restore(store))?;
     eprintln!("{}", recovery.summary());
     let revision = recovery.reached.revision;
     let into = config.data_dir.display();
     eprintln!("restored revision {revision} from {url} into {into}");
+    Ok(())
+}
+
+/// Restores the newest state that a member's files lead to, by way of a temporary snapshot.
+fn restore_directory(source: &Directory, config: &Config, bump: Bump) -> anyhow::Result<()> {
+    for text in source.damage().chain(source.notes()) {
+        eprintln!("warning: {text}");
+    }
+    let (from, into) = (source.path.display(), config.data_dir.display());
+    let state = source.data().state.as_ref();
+    let view = &state
+        .with_context(|| {
+            format!("{from} has no readable state: restore another member's directory, or a backup")
+        })?
+        .view;
+    restore(config, bump, 0, |store, scratch| {
+        let path = scratch.join("snapshot");
+        eprintln!("writing a temporary snapshot");
+        let write = || Export::begin(view.clone())?.write_to(&mut fs::File::create(&path)?);
+        write().map_err(|error| anyhow!("{}: {error}", path.display()))?;
+        let file = File::open(&path)?;
+        let mut progress = progress("restoring", file.bytes());
+        snapshot::import_without_alarms(&file, store, &mut |bytes| progress.add(bytes as u64))?;
+        let parent = lineage::of(view.lineage(), source.identity().cluster_id);
+        store.lineage(lineage::branch_off(&parent, view.point(), Cause::Restored));
+        Compactions::of(&file)
+    })?;
+    eprintln!(
+        "restored revision {} from {from} into {into}",
+        view.revision()
+    );
     Ok(())
 }
 
@@ -250,7 +302,7 @@ fn restore_file(path: &Path, config: &Config, bump: Bump, skip_check: bool) -> a
         eprintln!("checking {from}: {}", print::length(file.bytes()));
         file.check()?;
     }
-    restore(config, bump, 0, |store| import(&file, store))?;
+    restore(config, bump, 0, |store, _| import(&file, store))?;
     tracing::info!(path = %from, "data-dir" = %into, "restored snapshot");
     eprintln!("restored {from} into {into}");
     Ok(())
@@ -269,20 +321,20 @@ fn import(file: &File, store: &mut Importer) -> anyhow::Result<Compactions> {
     Compactions::of(file)
 }
 
-/// Creates the member's data directory. `fill` writes the data into the store. `known` is the
-/// highest revision in the backups.
+/// Creates the member's data directory. `fill` writes the data into the store, and gets a directory
+/// for temporary files. `known` is the highest revision in the backups.
 fn restore(
     config: &Config,
     bump: Bump,
     known: i64,
-    fill: impl FnOnce(&mut Importer) -> anyhow::Result<Compactions>,
+    fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<Compactions>,
 ) -> anyhow::Result<()> {
     let mut advice = None;
-    bootstrap::restore(config, |store, _| {
+    bootstrap::restore(config, |store, scratch| {
         let Compactions {
             finished,
             mut scheduled,
-        } = fill(store)?;
+        } = fill(store, scratch)?;
         let amount = bump.amount(store.revision(), known.max(scheduled));
         advice = bump.advice(store.revision(), known, amount);
         if amount > 0 {

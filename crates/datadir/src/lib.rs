@@ -1,5 +1,6 @@
 //! Everything that happens to a data directory before a member runs on it.
 //!
+//! - [`inventory`] says what the directory holds.
 //! - [`bootstrap`] opens the directory and decides how the member starts: it restarts, bootstraps a
 //!   cluster, joins one, or takes over etcd's data.
 //! - [`takeover`] builds our store and log from the files of a stopped etcd member.
@@ -10,6 +11,7 @@
 //! rename installs it.
 
 pub mod bootstrap;
+pub mod inventory;
 pub mod names;
 pub mod snapshot;
 pub mod takeover;

@@ -26,5 +26,5 @@ pub(crate) use self::{
     jobs::{ApplyLoop, JobSender, jobs_of},
     machine::{Applier, Raft},
     views::{OldView, Views},
-    worker::ApplyWorker,
+    worker::{ApplyWorker, unawaited_entry},
 };

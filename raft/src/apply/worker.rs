@@ -236,8 +236,20 @@ impl ApplyWorker {
     }
 }
 
-/// Converts an entry to the type that the store applies.
+/// Converts an entry for the store, which builds a response only if a caller waits for it.
 fn stored_entry(entry: &Entry, pending: &Forwarded) -> Result<StoredEntry, Fault> {
+    let mut stored = unawaited_entry(entry)?;
+    // A caller that has left has released the memory for its response, so none may be built.
+    stored.is_awaited = match &entry.payload {
+        EntryPayload::Normal(data) if data.is_awaited() => !data.is_abandoned(),
+        EntryPayload::Normal(data) => pending.is_awaited(data),
+        _ => false,
+    };
+    Ok(stored)
+}
+
+/// Converts an entry to the type that the store applies.
+pub(crate) fn unawaited_entry(entry: &Entry) -> Result<StoredEntry, Fault> {
     let mark = LogMark {
         term: entry.log_id.committed_leader_id().term,
         index: entry.log_id.index,
@@ -261,16 +273,10 @@ fn stored_entry(entry: &Entry, pending: &Forwarded) -> Result<StoredEntry, Fault
         EntryPayload::Membership(membership) => stored(membership.clone()),
         EntryPayload::EtcdChange(change) => stored(settled(&change.membership)),
     };
-    // A caller that has left has released the memory for its response, so none may be built.
-    let is_awaited = match &entry.payload {
-        EntryPayload::Normal(data) if data.is_awaited() => !data.is_abandoned(),
-        EntryPayload::Normal(data) => pending.is_awaited(data),
-        _ => false,
-    };
     Ok(StoredEntry {
         mark,
         payload,
-        is_awaited,
+        is_awaited: false,
     })
 }
 

@@ -37,8 +37,9 @@ pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<Opened
     // The store's rename must be durable before the log is purged up to the store's applied entry.
     stores.sync_dir().map_err(io)?;
     let range = check_continuity(&machine, log, &options.wal_dir, &storage.path)?;
-    // The older stores are removed only after the newest one has been opened and checked.
+    // Older stores and segments are removed only after the newest store has been opened and checked.
     stores.clean_up().map_err(io)?;
+    log.remove_leftovers().map_err(io)?;
     tracing::info!(
         applied = ?machine.applied(), log = ?range, store = %storage.path.display(),
         "opened raft log and state machine"
@@ -115,13 +116,13 @@ pub(super) fn check(
     let (purged, last) = (log.start, log.end);
     let (wal, store) = (wal.display(), store.display());
     if applied > last {
-        return Err(OpenError::Identity(format!(
+        return Err(OpenError::Mismatch(format!(
             "the state machine in {store} has applied {applied} entries, but the raft log in {wal} ends after {last}: \
              the directories do not belong together, or the log has been replaced"
         )));
     }
     if applied < purged {
-        return Err(OpenError::Identity(format!(
+        return Err(OpenError::Mismatch(format!(
             "the state machine in {store} has applied {applied} entries, but the raft log in {wal} begins after {purged}: \
              the directories do not belong together, or the store has been replaced"
         )));

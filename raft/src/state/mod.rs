@@ -12,10 +12,11 @@ mod older_copy;
 mod position;
 mod slot;
 mod snapshots;
-pub(crate) mod stores;
+mod stores;
 
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use self::slot::Sessions;
+pub use self::stores::Stores;
 pub(crate) use self::{
     log_pins::LogPin,
     older_copy::DataLocation,
@@ -23,4 +24,3 @@ pub(crate) use self::{
     slot::Slot,
     snapshots::{OwnState, ReceivedSnapshot, SnapshotData, Snapshots},
 };
-pub use self::{older_copy::is_older_copy, stores::Stores};

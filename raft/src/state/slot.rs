@@ -1,10 +1,11 @@
 //! The lock on the directory for incoming snapshots. Only one transfer holds it at a time.
 
-use super::stores::{self, Stores};
+use super::Stores;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use sternpost_storage::layout;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
 /// How long the files of an interrupted transfer are kept for the next one.
@@ -56,7 +57,7 @@ impl Sessions {
             .is_some_and(|since| since.elapsed() > PARTIAL_RETENTION)
         {
             left.0 = None;
-            if let Err(error) = stores::remove(&stores.incoming()) {
+            if let Err(error) = layout::remove_dir(&stores.incoming()) {
                 tracing::warn!(%error, "can't remove a partially received snapshot");
             }
         }

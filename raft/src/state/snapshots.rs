@@ -18,6 +18,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
+use sternpost_storage::layout;
 use sternpost_storage::{Flusher, ReplacedStore, StoreSummary};
 
 /// The snapshot type that openraft passes around: either a local snapshot to be sent, or a received
@@ -69,7 +70,7 @@ impl ReceivedSnapshot {
 impl Drop for ReceivedSnapshot {
     fn drop(&mut self) {
         // If the snapshot was installed, the directory has been renamed and nothing is removed.
-        if let Err(error) = stores::remove(&self.dir) {
+        if let Err(error) = layout::remove_dir(&self.dir) {
             tracing::warn!(dir = %self.dir.display(), %error, "can't remove a received snapshot");
         }
     }

@@ -5,21 +5,11 @@
 //! current store, and lower ones are leftovers. A crash at any point leaves a complete store.
 
 use std::{
-    fs::{self, DirBuilder, File},
+    fs,
     io::{self, ErrorKind},
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
-use sternpost_storage::failpoint;
-
-/// Only the owner may read the data.
-const PRIVATE: u32 = 0o700;
-
-/// The snapshot that is being received.
-const INCOMING: &str = "incoming";
-
-/// Snapshots that are being sent, each in a separate directory.
-const OUTGOING: &str = "outgoing";
+use sternpost_storage::{failpoint, layout};
 
 /// The store directories of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,16 +36,10 @@ impl Stores {
         Ok(self.path(self.numbers()?.last().copied().unwrap_or(0)))
     }
 
-    /// Whether any store exists. Once a snapshot has been installed, the store is no longer at
-    /// `base`.
-    pub fn exist(&self) -> io::Result<bool> {
-        Ok(!self.numbers()?.is_empty())
-    }
-
     /// Syncs the parent directory at startup, because the previous process may have died between
     /// the rename and the sync in [`Stores::place`].
     pub(crate) fn sync_dir(&self) -> io::Result<()> {
-        File::open(self.parent())?.sync_all()
+        layout::sync_dir(self.parent())
     }
 
     /// Removes the leftovers of an earlier run: older stores, and snapshots that were being
@@ -66,18 +50,18 @@ impl Stores {
         for number in numbers {
             remove_store(&self.path(number))?;
         }
-        remove(&self.incoming())?;
-        remove(&self.outgoing())
+        layout::remove_dir(&self.incoming())?;
+        layout::remove_dir(&self.outgoing())
     }
 
     /// The directory for a snapshot that is being received.
     pub fn incoming(&self) -> PathBuf {
-        self.parent().join(INCOMING)
+        layout::incoming(self.parent())
     }
 
     /// The directory for snapshots that are being sent.
     pub(crate) fn outgoing(&self) -> PathBuf {
-        self.parent().join(OUTGOING)
+        layout::outgoing(self.parent())
     }
 
     /// Renames `copy`, which must be complete and durable, so that it becomes the current store.
@@ -136,19 +120,6 @@ fn number(name: &str, base: &str) -> Option<u64> {
     (number > 0 && number.to_string() == digits).then_some(number)
 }
 
-/// Creates a directory that only its owner can read, if it is missing.
-pub(crate) fn make(dir: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(PRIVATE).create(dir)
-}
-
-/// Removes a directory with all its content, if it exists.
-pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
 /// Removes a store, which consists of regular files only. If the store's directory is a mount
 /// point, the directory is kept, and so are subdirectories such as `lost+found`.
 pub(super) fn remove_store(dir: &Path) -> io::Result<()> {
@@ -187,7 +158,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let stores = Stores::new(dir.path().join("state"));
         assert_eq!(stores.newest().unwrap(), dir.path().join("state"));
-        assert!(!stores.exist().unwrap());
         for name in [
             "state",
             "state.2",
@@ -230,7 +200,7 @@ mod tests {
         let stores = Stores::new(dir.path().join("state"));
         fs::create_dir_all(dir.path().join("state/lost+found")).unwrap();
         fs::write(dir.path().join("state/CURRENT"), "").unwrap();
-        make(&dir.path().join("state.1")).unwrap();
+        layout::make_dir(&dir.path().join("state.1")).unwrap();
         for _ in 0..2 {
             stores.clean_up().unwrap();
             assert_eq!(names(dir.path()), ["state", "state.1"]);
@@ -243,9 +213,9 @@ mod tests {
     fn a_placed_copy_gets_the_highest_number() {
         let dir = tempfile::tempdir().unwrap();
         let stores = Stores::new(dir.path().join("state"));
-        make(&dir.path().join("state")).unwrap();
+        layout::make_dir(&dir.path().join("state")).unwrap();
         for number in 1..=2 {
-            make(&stores.incoming()).unwrap();
+            layout::make_dir(&stores.incoming()).unwrap();
             fs::write(stores.incoming().join("CURRENT"), number.to_string()).unwrap();
             let placed = stores.place(&stores.incoming()).unwrap();
             assert_eq!(placed, dir.path().join(format!("state.{number}")));

@@ -7,6 +7,7 @@ use crate::{
         files::{File, Files},
         record,
         recover::recover,
+        salvage::SalvagedLog,
         segment::{self, SPARE, SegmentStart},
     },
 };
@@ -25,7 +26,7 @@ pub fn fuzz_log_records(data: &[u8]) {
     let (left, right) = data.split_at(at.min(data.len()));
     files.put(&segment::name(1), left.to_vec());
     files.put(&segment::name(2), right.to_vec());
-    let _refused = recover(&files);
+    read_log(&files);
 
     open_behind_header(|bytes, offset, _| {
         bytes.truncate(offset);
@@ -71,7 +72,13 @@ fn open_behind_header(change: impl FnOnce(&mut Vec<u8>, usize, u32)) {
     change(&mut bytes, active.offset as usize, active.crc);
     bytes.resize(bytes.len().max(FILE_BYTES as usize), 0);
     files.put(&name, bytes);
-    let _refused = recover(&files);
+    read_log(&files);
+}
+
+fn read_log(files: &MemoryFiles) {
+    let _refused = recover(files);
+    let salvaged = SalvagedLog::read(files).expect("memory does not fail");
+    salvaged.entries_after(None).for_each(drop);
 }
 
 /// Files in memory.

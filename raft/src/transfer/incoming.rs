@@ -1,7 +1,7 @@
 //! Writes the files of a snapshot that is being received. They are kept if the transfer is
 //! interrupted, and verified as a whole before they are used. All functions here are blocking.
 
-use crate::state::{ReceivedSnapshot, Slot, stores};
+use crate::state::{ReceivedSnapshot, Slot};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_proto::internal::{self as pb, SnapshotProgress, snapshot_progress::Step};
+use sternpost_storage::layout;
 use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, snapshot};
 use tokio::sync::mpsc;
 
@@ -107,7 +108,7 @@ impl IncomingState {
         files: Vec<SnapshotFile>,
         mut working: ProgressSender,
     ) -> io::Result<Self> {
-        stores::make(&dir)?;
+        layout::make_dir(&dir)?;
         let mut left = leftovers(&dir, &files)?;
         let mut received = Vec::with_capacity(files.len());
         for file in &files {
@@ -247,7 +248,7 @@ fn leftovers(dir: &Path, files: &[SnapshotFile]) -> io::Result<BTreeMap<String, 
         let metadata = fs::symlink_metadata(&path)?;
         let announced = name.to_str().and_then(|name| wanted.get(name));
         if metadata.is_dir() {
-            stores::remove(&path)?;
+            layout::remove_dir(&path)?;
         } else if metadata.is_file() && announced.is_some_and(|bytes| metadata.len() <= *bytes) {
             left.insert(name.to_string_lossy().into_owned(), path);
         } else {

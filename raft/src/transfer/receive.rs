@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     apply::Raft,
-    state::{ReceivedSnapshot, Slot, SnapshotData, Snapshots, stores},
+    state::{ReceivedSnapshot, Slot, SnapshotData, Snapshots},
     types::{LogId, StoredMembership, TransferDirection, TypeConfig, Vote, codec, log_id},
     wal::Durable,
 };
@@ -22,6 +22,7 @@ use std::{fmt, io, path::Path, sync::Arc, time::Duration};
 use sternpost_proto::internal::{
     self as pb, SnapshotProgress, SnapshotUpload, snapshot_progress::Step, snapshot_upload::Part,
 };
+use sternpost_storage::layout;
 use sternpost_storage::{LogMark, SnapshotFile, StoreSummary, snapshot};
 use tokio::sync::mpsc;
 
@@ -219,7 +220,7 @@ impl Receiver {
         let dir = self.snapshots.stores.incoming();
         let built = tokio::task::spawn_blocking(move || {
             slot.begun();
-            let emptied = stores::remove(&dir).and_then(|()| stores::make(&dir));
+            let emptied = layout::remove_dir(&dir).and_then(|()| layout::make_dir(&dir));
             emptied.map_err(|error| format!("{}: {error}", dir.display()))?;
             build(&dir)?;
             let state = snapshot::prepare_imported(&dir).map_err(|error| error.to_string())?;

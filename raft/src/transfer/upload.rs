@@ -1,7 +1,7 @@
 //! The sender's file I/O: copies the store, and streams the parts that the receiver lacks. The
 //! functions are blocking, and are rate-limited to protect the leader's own writes.
 
-use crate::state::{LogPin, Snapshots, stores};
+use crate::state::{LogPin, Snapshots};
 use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
@@ -12,6 +12,7 @@ use std::{
 use sternpost_proto::internal::{
     self as pb, SnapshotChunk, SnapshotPart, SnapshotUpload, snapshot_upload::Part,
 };
+use sternpost_storage::layout;
 use sternpost_storage::{Checkpoint, failpoint, snapshot};
 use tokio::sync::{mpsc, oneshot};
 
@@ -50,7 +51,7 @@ struct TempCheckpoint {
 
 impl Drop for TempCheckpoint {
     fn drop(&mut self) {
-        if let Err(error) = stores::remove(&self.dir) {
+        if let Err(error) = layout::remove_dir(&self.dir) {
             tracing::warn!(dir = %self.dir.display(), %error, "can't remove the copy of a sent snapshot");
         }
     }
@@ -72,7 +73,7 @@ impl Upload {
         let copy = TempCheckpoint {
             dir: self.snapshots.outgoing(),
         };
-        stores::make(&self.snapshots.stores.outgoing())?;
+        layout::make_dir(&self.snapshots.stores.outgoing())?;
         let checkpoint = self.snapshots.flusher.checkpoint(&copy.dir);
         let checkpoint = checkpoint.map_err(io::Error::other)?;
         let total: u64 = checkpoint.files.iter().map(|file| file.bytes).sum();

@@ -1,6 +1,6 @@
 //! Errors of proposals, reads, membership changes, leadership transfers and node startup.
 
-use sternpost_storage::{Fault, Rejection};
+use sternpost_storage::{Fault, Rejection, error::ADVICE};
 use thiserror::Error;
 
 /// Why a proposal failed.
@@ -108,10 +108,6 @@ pub enum TransferError {
     Stopped,
 }
 
-/// Advice for operators about a damaged log.
-const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, \
-    or remove it from the cluster and add it again with an empty data directory";
-
 /// Why a node can't start. Each message names the flag or file and says what to do.
 #[derive(Debug, Error)]
 pub enum OpenError {
@@ -119,7 +115,9 @@ pub enum OpenError {
     #[error("raft log: {0}")]
     Log(String),
     /// The directory has no log.
-    #[error("raft log: not found in {0}; set --wal-dir to the log directory of the member")]
+    #[error(
+        "raft log: not found in {0}; if the member has a separate log directory, name it with --wal-dir (--source-wal-dir in a restore)"
+    )]
     LogNotFound(String),
     /// A part of the log is damaged or missing.
     #[error("raft log: {0}. {ADVICE}")]
@@ -127,6 +125,9 @@ pub enum OpenError {
     /// A segment belongs to another member or cluster than the segments before it.
     #[error("{0}. {ADVICE}")]
     ForeignSegment(String),
+    /// The log does not continue the store.
+    #[error("{0}. {ADVICE}")]
+    Mismatch(String),
     /// The state machine can't be opened.
     #[error(transparent)]
     Storage(#[from] Fault),
@@ -144,15 +145,4 @@ pub enum OpenError {
         /// The operating system error.
         source: std::io::Error,
     },
-}
-
-impl OpenError {
-    /// Whether the message tells the operator how to recover from damaged or missing data.
-    pub fn has_remedy(&self) -> bool {
-        match self {
-            Self::LogNotFound(_) | Self::DamagedLog(_) | Self::ForeignSegment(_) => true,
-            Self::Storage(fault) => fault.has_remedy(),
-            Self::Log(_) | Self::Identity(_) | Self::Consensus(_) | Self::Io { .. } => false,
-        }
-    }
 }

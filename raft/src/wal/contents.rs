@@ -50,7 +50,7 @@ impl Contents {
             has_log: !sequences.is_empty(),
             has_entries: match sequences.as_slice() {
                 [] => false,
-                [1] => recover::has_entries(&Directory::open(dir, true)?),
+                [1] => recover::has_entries(&Directory::read_only(dir)?),
                 // Any segment other than the first exists only after the first one has filled up.
                 _ => true,
             },

@@ -59,6 +59,7 @@ pub struct Directory {
     path: PathBuf,
     handle: fs::File,
     sync: bool,
+    is_writable: bool,
 }
 
 impl Directory {
@@ -68,13 +69,23 @@ impl Directory {
         if !path.is_dir() {
             fs::create_dir_all(path)?;
             if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
-                fs::File::open(parent)?.sync_all()?;
+                sternpost_storage::layout::sync_dir(parent)?;
             }
         }
         Ok(Self {
+            sync,
+            is_writable: true,
+            ..Self::read_only(path)?
+        })
+    }
+
+    /// Opens an existing directory, whose files will only be read.
+    pub(crate) fn read_only(path: &Path) -> io::Result<Self> {
+        Ok(Self {
             path: path.to_path_buf(),
             handle: fs::File::open(path)?,
-            sync,
+            sync: false,
+            is_writable: false,
         })
     }
 
@@ -139,7 +150,7 @@ impl Files for Directory {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let file = fs::File::options()
             .read(true)
-            .write(true)
+            .write(self.is_writable)
             .open(self.path.join(name))?;
         Ok(self.wrap(file))
     }

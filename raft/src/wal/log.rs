@@ -32,6 +32,8 @@ pub struct Wal {
     shared: Arc<Shared>,
     writer: Arc<Mutex<Writer>>,
     thread: Mutex<Option<thread::JoinHandle<()>>>,
+    /// See [`RecoveredLog::leftovers`].
+    leftovers: Vec<u64>,
 }
 
 impl Wal {
@@ -112,6 +114,7 @@ impl Wal {
             shared,
             writer: Arc::new(Mutex::new(writer)),
             thread: Mutex::new(None),
+            leftovers: found.leftovers,
         };
         for op in unrecorded {
             let queued = wal.push(op).map(drop);
@@ -138,6 +141,18 @@ impl Wal {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn turn(&self) -> bool {
         self.writer.lock().round().is_ok()
+    }
+
+    /// Removes the segments that are no part of the log.
+    pub fn remove_leftovers(&self) -> io::Result<()> {
+        for name in self.leftovers.iter().copied().map(segment::name) {
+            self.shared.files.remove(&name)?;
+            tracing::warn!(
+                file = self.path_of(&name),
+                "raft log: removed a purged segment, which a copy of the directory has left"
+            );
+        }
+        Ok(())
     }
 
     /// The member and the cluster that the log belongs to.
@@ -492,6 +507,7 @@ fn create(
         active,
         noted: Vec::new(),
         unrecorded: Vec::new(),
+        leftovers: Vec::new(),
     })
 }
 

@@ -20,7 +20,7 @@
 //!   each record changes them.
 //! - `index`: the position of each entry in the files. `tail`: the callers' view of the log.
 //! - `contents`: inspects the directory before the log is opened. `recover`: reads the log at
-//!   startup.
+//!   startup. `salvage`: finds the intact entries of a log that may be damaged.
 //! - `log`: the operations for callers. `writer`: the thread. `batch`, `shared`, `durable`: the
 //!   state that callers and the writer share. `disk_space`: prepares the next segment and handles a
 //!   full disk. `limit`: the size of the log. `admission`: limits the size of appends.
@@ -44,6 +44,7 @@ mod log;
 mod marks;
 pub(crate) mod record;
 pub(crate) mod recover;
+pub(crate) mod salvage;
 mod scrubber;
 pub(crate) mod segment;
 mod shared;

@@ -303,6 +303,13 @@ impl Window {
         Ok(parse(self.bytes(offset, length as usize)?, crc))
     }
 
+    /// The end and the checksum that the record at `offset` claims, even if it is damaged.
+    pub fn claimed_end(&mut self, offset: u64) -> io::Result<Option<(u64, u32)>> {
+        let head = self.bytes(offset, HEAD_LEN)?.get(..HEAD_LEN);
+        let payload = offset + HEAD_LEN as u64;
+        Ok(head.map(|head| (payload + u64::from(u32_at(head, 0)), u32_at(head, 5))))
+    }
+
     /// Finds the first mark at or after `offset`. `seed` is the checksum of the segment's header.
     pub fn find_mark(&mut self, mut offset: u64, seed: u32) -> io::Result<Option<Mark>> {
         let mut head = [0; 5];

@@ -10,6 +10,8 @@
 //!   of a recycled file. New records then overwrite those bytes.
 //! - Unless a mark confirms that a record is durable, the record may exist only in the kernel's
 //!   page cache. Such records are written again before the log is used (`resume` in `log`).
+//! - Older segments that break the chain are ignored if the newer ones hold every entry that is not
+//!   purged. A copy over an earlier copy, as by `rsync` without `--delete`, leaves such segments.
 //! - Any other inconsistency is an error that names the file and the offset, and says what to do. A
 //!   log is never repaired by guessing.
 
@@ -35,6 +37,8 @@ pub struct RecoveredLog {
     pub noted: Vec<LogId>,
     /// The changes that the purge notes stand in for. Their records still have to be written.
     pub unrecorded: Vec<Op>,
+    /// The sequence numbers of older segments that are no part of the log.
+    pub leftovers: Vec<u64>,
 }
 
 impl RecoveredLog {
@@ -56,6 +60,50 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         .filter_map(|name| segment::sequence(name))
         .collect();
     sequences.sort_unstable();
+    let noted: Vec<LogId> = names
+        .iter()
+        .filter_map(|name| segment::noted_purge(name))
+        .collect();
+    match read_chain(files, &sequences, noted.clone()) {
+        Err(error @ OpenError::DamagedLog(_)) => {
+            let first = first_needed(files, &sequences, &noted).ok_or(error)?;
+            let leftovers = sequences[..first].to_vec();
+            let found = read_chain(files, &sequences[first..], noted)?;
+            Ok(found.map(|found| RecoveredLog { leftovers, ..found }))
+        }
+        whole => whole,
+    }
+}
+
+/// The position of the segment before which all entries are purged, according to the last segment.
+/// `None` if there is no such segment, or if any segment belongs to another log.
+fn first_needed(files: &dyn Files, sequences: &[u64], noted: &[LogId]) -> Option<usize> {
+    let open = |sequence: &u64| SegmentReader::open(files, *sequence).ok();
+    let parts: Vec<_> = sequences.iter().map(open).collect();
+    let last = parts.last()?.as_ref()?;
+    if parts
+        .iter()
+        .flatten()
+        .any(|it| it.identity() != last.identity())
+    {
+        return None;
+    }
+    let mut index = Index::starting_at(last.header.marks);
+    last.scan(files, None, &mut index, &mut LatestMark::default())
+        .ok()?;
+    let purged = noted.iter().chain(&index.marks.purged).max()?;
+    let has_all = |it: &SegmentReader| it.header.marks.end() <= purged.index.saturating_add(1);
+    parts
+        .iter()
+        .rposition(|it| it.as_ref().is_some_and(has_all))
+}
+
+/// Reads segments that must form one chain, with all entries that are not purged.
+fn read_chain(
+    files: &dyn Files,
+    sequences: &[u64],
+    noted: Vec<LogId>,
+) -> Result<Option<RecoveredLog>, OpenError> {
     for pair in sequences.windows(2) {
         if pair[1] - pair[0] != 1 {
             return Err(OpenError::DamagedLog(format!(
@@ -65,7 +113,7 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         }
     }
     let mut parts = Vec::with_capacity(sequences.len());
-    for sequence in sequences {
+    for &sequence in sequences {
         parts.push(SegmentReader::open(files, sequence)?);
     }
     let Some(oldest) = parts.first() else {
@@ -85,10 +133,6 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         let next = parts.get(at + 1);
         end = part.scan(files, next, &mut index, &mut latest)?;
     }
-    let noted: Vec<LogId> = names
-        .iter()
-        .filter_map(|name| segment::noted_purge(name))
-        .collect();
     let purged = noted.iter().map(|id| id.index + 1).max().unwrap_or(0);
     if let Some(missing) = index.missing(purged) {
         return Err(OpenError::DamagedLog(format!(
@@ -113,6 +157,7 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
             opens: latest.opens + 1,
         },
         noted,
+        leftovers: Vec::new(),
     }))
 }
 
@@ -346,153 +391,4 @@ fn failed(files: &dyn Files, name: &str, error: &io::Error) -> OpenError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        types::log_id,
-        wal::{
-            files::Directory,
-            record::{self, MARK_LEN},
-            segment::{SPARE, SegmentStart},
-        },
-    };
-
-    /// A log that is written record by record, without a writer thread.
-    struct TestLog {
-        files: Directory,
-        active: Active,
-        marks: Marks,
-        _dir: tempfile::TempDir,
-    }
-
-    fn begin(files: &Directory, sequence: u64, previous: (u64, u32), marks: Marks) -> Active {
-        let start = SegmentStart {
-            identity: Identity {
-                member_id: 1,
-                cluster_id: 7,
-            },
-            sequence,
-            previous_end: previous.0,
-            previous_crc: previous.1,
-            opens: 1,
-            marks,
-        };
-        segment::begin(files, files.create(SPARE, 4096).unwrap(), &start).unwrap()
-    }
-
-    impl TestLog {
-        fn new() -> Self {
-            let dir = tempfile::tempdir().unwrap();
-            let files = Directory::open(dir.path(), false).unwrap();
-            Self {
-                active: begin(&files, 1, (0, 0), Marks::default()),
-                files,
-                marks: Marks::default(),
-                _dir: dir,
-            }
-        }
-
-        fn next_segment(&mut self) {
-            let previous = (self.active.offset, self.active.crc);
-            let sequence = self.active.segment.sequence + 1;
-            self.active = begin(&self.files, sequence, previous, self.marks);
-        }
-
-        /// Writes a mark and one record, without a sync. Returns the offset of the mark.
-        fn write(&mut self, push: impl FnOnce(&mut Vec<u8>) -> usize) -> u64 {
-            let (offset, mut bytes) = (self.active.offset, vec![0; MARK_LEN]);
-            push(&mut bytes);
-            self.active.write(&mut bytes, |_, _, _| {}).unwrap();
-            offset
-        }
-
-        fn append(&mut self, index: u64) -> u64 {
-            let op = Op::Append(log_id(1, index));
-            self.marks.apply(&op).unwrap();
-            self.write(|bytes| record::push_op(bytes, &op))
-        }
-
-        fn damage(&self, offset: u64) {
-            let file = &self.active.segment.file;
-            file.write_all_at(&[0xff], offset).unwrap();
-        }
-
-        fn recovered(&self) -> RecoveredLog {
-            recover(&self.files).unwrap().unwrap()
-        }
-
-        fn assert_refused(&self, detail: &str) {
-            let text = recover(&self.files).err().unwrap().to_string();
-            assert!(text.contains(detail), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_purge_note_must_cover_all_entries_of_a_removed_segment() {
-        let mut log = TestLog::new();
-        for index in 0..3 {
-            log.append(index);
-        }
-        log.next_segment();
-        log.append(3);
-        let note = |index| segment::purge_note(&log_id(1, index));
-        log.files.rename(&segment::name(1), &note(1)).unwrap();
-        log.assert_refused("entry 2 and those after it are missing");
-        log.files.rename(&note(1), &note(2)).unwrap();
-        let marks = log.recovered().marks();
-        assert_eq!((marks.first, marks.end()), (3, 4));
-    }
-
-    /// Each mark contains the number of times the log has been opened, which affects all later
-    /// checksums. If two openings used the same count, the records left by an interrupted write
-    /// could become valid again.
-    #[test]
-    fn each_opening_writes_its_marks_with_a_new_count() {
-        let mut log = TestLog::new();
-        for index in 0..3 {
-            let before = log.active.opens;
-            log.active = log.recovered().active;
-            assert!(log.active.opens > before);
-            log.append(index);
-        }
-    }
-
-    #[test]
-    fn an_unknown_record_counts_as_an_entry() {
-        let mut log = TestLog::new();
-        log.append(0);
-        assert!(!has_entries(&log.files));
-        log.write(|bytes| record::push(bytes, 200, |_| {}));
-        assert!(has_entries(&log.files));
-    }
-
-    #[test]
-    fn a_segment_must_continue_the_checksum_of_the_previous_one() {
-        let mut log = TestLog::new();
-        log.append(0);
-        log.active.crc ^= 1;
-        log.next_segment();
-        log.assert_refused("0000000000000002.log: offset 0: does not continue");
-    }
-
-    #[test]
-    fn damage_is_an_error_once_a_later_mark_says_that_it_was_durable() {
-        let mut log = TestLog::new();
-        log.append(0);
-        log.active.sync().unwrap();
-        let damaged = log.append(1);
-        log.damage(damaged);
-        // The mark of this write says that the log was durable only up to the offset where the
-        // damage begins.
-        log.append(2);
-        let recovered = log.recovered();
-        assert_eq!(recovered.marks().last, Some(log_id(1, 0)));
-        assert_eq!(recovered.active.offset, damaged);
-
-        log.active.sync().unwrap();
-        let mark = log.append(3);
-        log.assert_refused(&format!(
-            "offset {damaged}: a damaged record, although the mark at offset {mark} "
-        ));
-    }
-}
+mod tests;

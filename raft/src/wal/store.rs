@@ -306,6 +306,11 @@ impl LogStore {
         Ok(true)
     }
 
+    /// Removes the segments that a copy has left. The store must have all purged entries.
+    pub(crate) fn remove_leftovers(&self) -> io::Result<()> {
+        self.wal.remove_leftovers()
+    }
+
     /// Makes the committed hint durable.
     pub(crate) async fn sync_committed(&self) -> io::Result<()> {
         let stopped = |_| io::Error::other("the log is closed");

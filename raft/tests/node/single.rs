@@ -389,7 +389,7 @@ async fn the_log_is_purged_behind_the_flush() {
     node.shutdown().await;
     drop(node);
     std::fs::remove_dir_all(&options.storage.path).unwrap();
-    let Err(OpenError::Identity(text)) = RaftNode::open(options) else {
+    let Err(OpenError::Mismatch(text)) = RaftNode::open(options) else {
         panic!("a purged log without its store must be refused")
     };
     assert!(text.contains("begins after"), "{text}");
@@ -490,7 +490,7 @@ async fn a_state_without_its_log_is_refused() {
     node.shutdown().await;
     drop(node);
     std::fs::remove_dir_all(&options.wal_dir).unwrap();
-    let Err(OpenError::Identity(text)) = RaftNode::open(options.clone()) else {
+    let Err(OpenError::Mismatch(text)) = RaftNode::open(options.clone()) else {
         panic!("a store without its log must be refused")
     };
     assert!(

@@ -148,7 +148,7 @@ fn a_log_that_ends_too_early_is_refused_without_the_mark() {
         // snapshot.
         fs::remove_dir_all(&options.storage.path).unwrap();
         fs::rename(dir.path().join("ahead/db"), &options.storage.path).unwrap();
-        let Err(OpenError::Identity(text)) = RaftNode::open(options).map(drop) else {
+        let Err(OpenError::Mismatch(text)) = RaftNode::open(options).map(drop) else {
             panic!("the member must refuse to start")
         };
         assert!(text.contains("the log has been replaced"), "{text}");
@@ -174,6 +174,6 @@ fn a_log_lost_after_an_installation_prevents_the_start() {
             ..options
         };
         let refused = RaftNode::open(other).map(drop);
-        assert!(matches!(refused, Err(OpenError::Identity(_))));
+        assert!(matches!(refused, Err(OpenError::Mismatch(_))));
     });
 }

@@ -9,6 +9,7 @@ mod compression;
 mod disk_rate;
 #[cfg(test)]
 mod instrumented;
+mod layered;
 #[cfg(feature = "testing")]
 mod memory;
 mod open;
@@ -22,6 +23,7 @@ pub(crate) use batch::WriteBatch;
 pub use disk_rate::FlushPace;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;
+pub(crate) use layered::Layered;
 #[cfg(feature = "testing")]
 pub(crate) use memory::Memory;
 #[cfg(feature = "testing")]

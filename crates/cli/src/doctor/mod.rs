@@ -20,9 +20,9 @@ use std::{
     io::{self, Write},
     path::{Path, PathBuf},
 };
-use sternpost_datadir::bootstrap::StoppedMember;
 use sternpost_inspect::doctor::{critical, disk_space};
 use sternpost_raft::OpenError;
+use sternpost_storage::layout::Marker;
 use survey::Survey;
 
 /// Checks a Sternpost or etcd cluster, or the data of a stopped member, and says what to do about each problem
@@ -113,21 +113,18 @@ impl Doctor {
     }
 
     fn stopped(&self, dir: &Path) -> anyhow::Result<Diagnosis> {
-        let stopped = StoppedMember::open(dir, self.wal_dir.as_deref())?;
+        let stopped = check::Directory::read(dir, self.wal_dir.as_deref())?;
         let name = dir.display().to_string();
-        let mut findings =
-            Vec::from_iter(disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.wal)));
-        match check::read_all(&stopped) {
-            Err(error @ OpenError::LogNotFound(_)) => return Err(error.into()),
-            Err(error) => findings.push(critical(
-                "damaged-data",
-                &name,
-                &error.to_string(),
-                check::ADVICE,
-            )),
-            Ok(_) => {}
+        let mut findings = Vec::from_iter(
+            disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.inventory.wal)),
+        );
+        for (error, cause) in stopped.data().damage.iter().zip(stopped.damage()) {
+            if let OpenError::LogNotFound(_) = error {
+                anyhow::bail!(cause);
+            }
+            findings.push(critical("damaged-data", &name, &cause, check::ADVICE));
         }
-        if sternpost_raft::is_older_copy(&dir.join("member")) {
+        if stopped.inventory.is_marked(Marker::OlderCopy) {
             findings.push(critical(
                 "older-copy",
                 &name,

@@ -1,26 +1,19 @@
-//! The data directory: its layout, and the lock that keeps a second process out.
-//!
-//! ```text
-//! <data-dir>/member/lock       locked while a process uses the directory
-//! <data-dir>/member/wal        raft log, unless --wal-dir names another directory
-//! <data-dir>/member/state      store; state.2 and so on after a snapshot from another member
-//! <data-dir>/member/snap/db    a placeholder, or etcd's database while etcd may start on it
-//! ```
+//! Opens the data directory for a server, and keeps a second process out.
 //!
 //! The store and the log form a pair: a member refuses to start if it has only one of them.
 
 use super::{
-    directory::{has_store, lock, make_dir, path_error},
+    directory::{lock, make_dir},
     etcd,
 };
-use crate::takeover::ModeFile;
+use crate::{
+    inventory::{Holding, Inventory, check_not_restoring},
+    takeover::ModeFile,
+};
 use anyhow::bail;
 use std::{fs::File, path::PathBuf};
 use sternpost_config::Config;
-use sternpost_raft::{Stores, wal::Contents};
-
-/// The directory in which a restore builds the member's data.
-pub(super) const RESTORING: &str = "restoring";
+use sternpost_storage::layout;
 
 /// A data directory that is locked by this process. Dropping it releases the lock.
 #[derive(Debug)]
@@ -28,7 +21,7 @@ pub struct DataDir {
     /// The raft log.
     pub wal: PathBuf,
     /// The directory of the member's original store. A snapshot received from another member is
-    /// installed in a numbered sibling directory ([`Stores`]).
+    /// installed in a numbered sibling directory ([`sternpost_raft::Stores`]).
     pub state: PathBuf,
     /// `<data-dir>/member`.
     pub member: PathBuf,
@@ -43,51 +36,40 @@ pub struct DataDir {
 impl DataDir {
     /// Locks the directory, creates what is missing, and takes over etcd's data if there is any.
     pub fn open(config: &Config) -> anyhow::Result<Self> {
-        let member = config.data_dir.join("member");
-        if config.data_dir.join(RESTORING).exists() {
-            bail!(
-                "a restore into {} has not finished: wait for it, or run it again if it was interrupted",
-                config.data_dir.display()
-            );
-        }
+        let member = layout::member(&config.data_dir);
+        check_not_restoring(&config.data_dir)?;
         make_dir(&config.data_dir)?;
         make_dir(&member)?;
         let lock = lock(&member)?;
-        let wal = if config.wal_dir.as_os_str().is_empty() {
-            member.join("wal")
-        } else {
-            config.wal_dir.clone()
-        };
+        let wal = layout::log(&member, Some(&config.wal_dir));
         let etcd_lock = etcd::take_over(config, &member, &wal)?;
-        let state = member.join("state");
-        let newest = Stores::new(&state).newest();
-        let newest = newest.map_err(|error| path_error(&member, &error))?;
-        let found = Contents::of(&wal).map_err(|error| path_error(&wal, &error))?;
-        if !found.others.is_empty() {
+        let found = Inventory::of(&member, Some(&wal))?;
+        if !found.log.others.is_empty() {
             tracing::info!(
                 dir = %wal.display(),
-                names = found.others.join(", "),
+                names = found.log.others.join(", "),
                 "raft log: ignoring unknown files in the log directory"
             );
         }
-        if has_store(&newest) && !found.has_log {
+        if found.holding == Holding::StoreOnly {
             bail!(
-                "{} contains a store, but {} contains no raft log: was --wal-dir changed?",
-                newest.display(),
-                wal.display()
+                "{} contains a store, but {} contains no raft log: was --wal-dir changed? If the log is lost, run `sternpost check {}`",
+                found.store.display(),
+                wal.display(),
+                config.data_dir.display()
             );
         }
         make_dir(&wal)?;
-        make_dir(&newest)?;
-        let of_etcd = member.join("snap");
+        make_dir(&found.store)?;
+        let of_etcd = layout::etcd_snap(&member);
         if of_etcd.exists() {
             make_dir(&of_etcd)?;
         }
         Ok(Self {
             wal,
-            state,
+            state: layout::store(&member),
             member,
-            initialized: found.has_entries,
+            initialized: found.log.has_entries,
             _lock: lock,
             _etcd_lock: etcd_lock,
         })
@@ -102,7 +84,7 @@ impl DataDir {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bootstrap::directory::PRIVATE;
+    use layout::PRIVATE;
     use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
     /// The name of a later log segment, as found in a log that has been in use for a while.

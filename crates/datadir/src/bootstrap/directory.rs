@@ -1,43 +1,23 @@
 //! Creates, locks and inspects the member's directories, and denies other users access to them.
 
+use crate::inventory::{has_store, path_error};
 use anyhow::anyhow;
 use std::{
-    fs::{self, DirBuilder, File, Permissions, TryLockError},
+    fs::{self, File, Permissions, TryLockError},
     io,
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    os::unix::fs::PermissionsExt as _,
     path::Path,
 };
+use sternpost_storage::layout::{self, PRIVATE};
 
-/// The mode of directories: only the owner has access.
-pub(super) const PRIVATE: u32 = 0o700;
 /// The permission bits of group and others.
 const SHARED: u32 = 0o077;
-/// The name of the lock file.
-const LOCK: &str = "lock";
-
-/// Whether a directory contains a store. Other files don't count, because the directory may be the
-/// root of a volume, which has entries such as `lost+found` even when it is new.
-pub(super) fn has_store(dir: &Path) -> bool {
-    let is_store_file = |name: &str| name == "CURRENT" || name.ends_with(".sst");
-    fs::read_dir(dir).is_ok_and(|entries| {
-        let mut names = entries.flatten().map(|entry| entry.file_name());
-        names.any(|name| name.to_str().is_some_and(is_store_file))
-    })
-}
-
-pub(super) fn path_error(path: &Path, error: &io::Error) -> anyhow::Error {
-    anyhow!("{}: {error}", path.display())
-}
 
 /// Creates a directory with mode 0700. An existing directory keeps its mode, because it may be a
 /// volume or belong to the operator. If that mode is not 0700, a warning is logged. In either case,
 /// the member's files in the directory are made private.
 pub(super) fn make_dir(dir: &Path) -> anyhow::Result<()> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(PRIVATE)
-        .create(dir)
-        .map_err(|error| path_error(dir, &error))?;
+    layout::make_dir(dir).map_err(|error| path_error(dir, &error))?;
     let mode = fs::metadata(dir)
         .map_err(|error| path_error(dir, &error))?
         .permissions()
@@ -75,12 +55,20 @@ fn restrict_access(dir: &Path) -> io::Result<()> {
         let data = entry.metadata()?;
         let is_ours = match data.is_dir() {
             true => {
-                ["member", "wal", "snap", "state"].contains(&&*name) || name.starts_with("state.")
+                let own = [
+                    layout::member(dir),
+                    layout::log(dir, None),
+                    layout::etcd_snap(dir),
+                ];
+                own.contains(&entry.path()) || entry.path().with_extension("") == layout::store(dir)
             }
             // Every file in a store's directory belongs to the store.
             false => {
                 data.is_file()
-                    && (is_store || name == LOCK || is_log_file(&name) || is_etcd_file(&name))
+                    && (is_store
+                        || entry.path() == layout::lock(dir)
+                        || is_log_file(&name)
+                        || is_etcd_file(&name))
             }
         };
         let mode = data.permissions().mode();
@@ -116,7 +104,7 @@ fn is_etcd_file(name: &str) -> bool {
 pub(super) fn lock(member: &Path) -> anyhow::Result<File> {
     // All threads share the umask. Those that already run create only private files.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(SHARED));
-    let path = member.join(LOCK);
+    let path = layout::lock(member);
     let file = File::options()
         .create(true)
         .truncate(false)
@@ -129,14 +117,6 @@ pub(super) fn lock(member: &Path) -> anyhow::Result<File> {
             Err(anyhow!("{} is in use by another process", member.display()))
         }
         Err(TryLockError::Error(error)) => Err(path_error(&path, &error)),
-    }
-}
-
-/// Removes a directory and its content, if it exists.
-pub(super) fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }
 
@@ -154,7 +134,10 @@ mod tests {
         let _lock = lock(dir.path()).unwrap();
         let file = dir.path().join("000001.sst");
         fs::write(&file, "a value").unwrap();
-        assert_eq!((mode(&file), mode(&dir.path().join(LOCK))), (0o600, 0o600));
+        assert_eq!(
+            (mode(&file), mode(&layout::lock(dir.path()))),
+            (0o600, 0o600)
+        );
     }
 
     #[test]

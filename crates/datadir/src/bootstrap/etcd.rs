@@ -6,10 +6,8 @@
 //! takeover. If clients have written to both etcd and Sternpost, one side's writes would be lost.
 //! The member then refuses to start, and the operator decides which data to keep.
 
-use super::{
-    directory::{self, has_store, path_error},
-    pending_takeover::PendingTakeover,
-};
+use super::{directory, pending_takeover::PendingTakeover};
+use crate::inventory::{Holding, Inventory, path_error};
 use crate::takeover::{
     self, Divergence, EtcdMember, ModeFile, ReplacedLog, StoredMode, TakeoverNote, Target,
     WrittenEntries, etcd_database, lockout, placeholder,
@@ -20,7 +18,7 @@ use std::{
     path::Path,
 };
 use sternpost_config::Config;
-use sternpost_raft::{Stores, wal::Contents};
+use sternpost_storage::layout;
 
 const REPLACE: &str =
     "remove the member (etcdctl member remove), and add it again with an empty data directory";
@@ -41,33 +39,32 @@ pub(super) fn take_over(
 ) -> anyhow::Result<Option<EtcdLock>> {
     let pending = PendingTakeover::of(member, wal);
     pending.install()?;
-    let stores = Stores::new(member.join("state"));
-    let state = stores
-        .newest()
-        .map_err(|error| path_error(member, &error))?;
-    let is_done = has_store(&state);
+    let found = Inventory::of(member, Some(wal))?;
+    let (state, is_done) = (&found.store, found.has_store());
     let source = EtcdMember {
-        snap: member.join("snap"),
+        snap: layout::etcd_snap(member),
         wal: wal.to_owned(),
     };
-    let Some(database) = etcd_database(member) else {
+    let Some(database) = &found.etcd_database else {
         return match is_done {
             true => pending.remove().map_err(|error| path_error(member, &error)),
-            false if placeholder::has_set_aside(member) => Err(outdated_error(&state)),
-            false => check_no_log(&source),
+            false if placeholder::has_set_aside(member) => Err(outdated_error(state)),
+            false => check_no_log(&found),
         }
         .map(|()| None);
     };
     let etcd_lock = EtcdLock {
-        _lock: lock(&database)?,
+        _lock: lock(database)?,
     };
     let replaced = match is_done {
         false => {
-            check_first(&source, &state, pending.has_begun())?;
+            check_first(&found, pending.has_begun())?;
             pending.remove_old_log()?;
             ReplacedLog::default()
         }
-        true => match check_retakeover(&source, &state, &pending)? {
+        // Our log must not be replaced with etcd's older one. The caller reports that it is missing.
+        true if found.holding == Holding::StoreOnly => return Ok(Some(etcd_lock)),
+        true => match check_retakeover(&source, state, &pending)? {
             Some(replaced) => replaced,
             None => {
                 pending
@@ -108,8 +105,8 @@ pub(super) fn take_over(
 /// Lets etcd start again on its old files in the data directory of a stopped member. `wal_dir` is
 /// the log directory, if the server uses `--wal-dir`. Returns whether etcd was locked out.
 pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<bool> {
-    let member = data_dir.join("member");
-    let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
+    let member = layout::member(data_dir);
+    let wal = layout::log(&member, wal_dir);
     if ModeFile::of(&member, &wal).has_been_mixed()? {
         bail!(
             "this member has taken part in a cluster with etcd members, and etcd's old files lack its votes and entries: to go back to etcd, restore a snapshot, or, while mixed mode lasts, {REPLACE}"
@@ -135,13 +132,13 @@ pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<bo
 
 /// Fails if there is an etcd log but no database. Such data is incomplete, and must not be mistaken
 /// for an empty directory.
-fn check_no_log(source: &EtcdMember) -> anyhow::Result<()> {
-    let log = takeover::log_files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
+fn check_no_log(found: &Inventory) -> anyhow::Result<()> {
+    let log = takeover::log_files(&found.wal).map_err(|error| path_error(&found.wal, &error))?;
     match log.first() {
         Some(file) => Err(anyhow!(
             "{} belongs to an etcd raft log, but its database {} is missing: restore it, or use another --data-dir",
             file.display(),
-            source.snap.join("db").display()
+            layout::etcd_database(&found.member).display()
         )),
         None => Ok(()),
     }
@@ -150,18 +147,17 @@ fn check_no_log(source: &EtcdMember) -> anyhow::Result<()> {
 /// Refuses a first takeover if etcd's log is missing or locked, or if there is a Sternpost log
 /// without its store. Such a log is allowed if `has_begun` is set, which means that an earlier
 /// takeover was interrupted and may have left the log behind.
-fn check_first(source: &EtcdMember, state: &Path, has_begun: bool) -> anyhow::Result<()> {
-    let wal = &source.wal;
+fn check_first(found: &Inventory, has_begun: bool) -> anyhow::Result<()> {
+    let (wal, state) = (&found.wal, &found.store);
     let log = takeover::log_files(wal).map_err(|error| path_error(wal, &error))?;
     if log.is_empty() {
         bail!(
             "{} is an etcd database, but {} contains no raft log for it: was --wal-dir changed?",
-            source.snap.join("db").display(),
+            layout::etcd_database(&found.member).display(),
             wal.display()
         );
     }
-    let found = Contents::of(wal).map_err(|error| path_error(wal, &error))?;
-    if found.has_log && !has_begun {
+    if found.log.has_log && !has_begun {
         bail!(
             "{} contains a raft log, but its store {} is missing, and the etcd data next to it is older. Restore the store, or \
              remove this member from its cluster and add it again with an empty data directory",
@@ -194,12 +190,6 @@ fn check_retakeover(
     state: &Path,
     pending: &PendingTakeover<'_>,
 ) -> anyhow::Result<Option<ReplacedLog>> {
-    let found = Contents::of(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
-    if !found.has_log {
-        // Our log is missing. Don't replace it with etcd's older log; the caller reports the
-        // missing log.
-        return Ok(None);
-    }
     let note = pending.record_path();
     let Divergence {
         etcd,

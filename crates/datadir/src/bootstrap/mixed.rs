@@ -1,6 +1,7 @@
 //! Prepares the directory of a member that joins a cluster with etcd members.
 
-use super::{DataDir, directory::path_error, pending_takeover::PendingTakeover};
+use super::{DataDir, pending_takeover::PendingTakeover};
+use crate::inventory::path_error;
 use crate::takeover::{EntryId, StoredMode, TakeoverNote, received};
 use std::fs::File;
 use sternpost_raft::{Identity, LogBuilder};

@@ -46,11 +46,11 @@ use sternpost_raft::{
     Bootstrap, NodeOptions, Observer, RaftNode,
     peer::{GrpcTransport, Transport},
 };
-use sternpost_storage::{Compression, Durability, StorageOptions};
+use sternpost_storage::{Compression, Durability, StorageOptions, layout};
 
 /// Validates the initial cluster flags for a first start, without contacting other members.
 pub fn check(config: &Config) -> anyhow::Result<()> {
-    let is_first = !config.data_dir.join("member").exists();
+    let is_first = !layout::member(&config.data_dir).exists();
     let is_listed = config.discovery_srv.is_empty() && config.discovery_endpoints.is_empty();
     if !(is_first && is_listed && config.sternpost_join.is_empty()) {
         return Ok(());
@@ -74,7 +74,10 @@ pub fn identify(
         _ if dir.initialized => Ok(first::restart(config)),
         ClusterState::New => first::new_cluster(config, members, ask_etcd),
         ClusterState::Existing => {
-            let (bootstrap, is_mixed) = join::existing_cluster(config, members, ask_etcd)?;
+            let joined = join::existing_cluster(config, members, ask_etcd);
+            // The errors have etcd's texts, which name no remedy.
+            let (bootstrap, is_mixed) =
+                joined.inspect_err(|_| tracing::warn!("{}", join::ADVICE))?;
             if is_mixed {
                 prepare_mixed(dir, bootstrap.identity())?;
             }

@@ -7,20 +7,19 @@
 //! and the old store aside, then moves the new log and the new store into place. The old log and
 //! store are removed last, so a usable pair exists at every moment.
 
-use super::directory::{make_dir, path_error, remove};
+use super::directory::make_dir;
+use crate::inventory::path_error;
 use crate::takeover::{EntryId, FileStamp, TakeoverNote};
 use std::{
-    fs::{self, File},
-    io,
+    fs, io,
     path::{Path, PathBuf},
 };
 use sternpost_raft::{
     Stores,
     wal::{move_log, remove_log},
 };
+use sternpost_storage::layout::{self, Marker, remove_dir, sync_dir};
 
-/// The name of the directory in which a takeover is built.
-const NAME: &str = "takeover";
 /// The file that records the sizes and modification times that etcd's files had when the takeover
 /// began.
 const BEGUN: &str = "begun";
@@ -45,21 +44,21 @@ impl<'a> PendingTakeover<'a> {
 
     /// The path of the file that holds the `TakeoverNote` of the last completed takeover.
     pub(super) fn record_path(&self) -> PathBuf {
-        TakeoverNote::path_in(self.member)
+        Marker::Takeover.path(self.member)
     }
 
     /// The directory in which the store is built.
     pub(super) fn state(&self) -> PathBuf {
-        self.dir().join("state")
+        layout::store(&self.dir())
     }
 
     /// The directory in which the log is built.
     pub(super) fn log(&self) -> PathBuf {
-        self.wal.join(NAME)
+        layout::takeover(self.wal)
     }
 
     fn dir(&self) -> PathBuf {
-        self.member.join(NAME)
+        layout::takeover(self.member)
     }
 
     /// Whether a takeover has begun in this data directory.
@@ -75,12 +74,12 @@ impl<'a> PendingTakeover<'a> {
         let is_same = TakeoverNote::read(&begun).is_some_and(|note| note.is_of(files));
         let cleared = match is_same {
             true => Ok(()),
-            false => remove(&self.state())
+            false => remove_dir(&self.state())
                 .and_then(|()| TakeoverNote::new(EntryId::default(), files.to_vec()).write(&begun)),
         };
         cleared
-            .and_then(|()| sync(self.member))
-            .and_then(|()| remove(&self.log()))
+            .and_then(|()| sync_dir(self.member))
+            .and_then(|()| remove_dir(&self.log()))
             .map_err(|error| path_error(&dir, &error))?;
         make_dir(&self.state())?;
         make_dir(&self.log())
@@ -96,7 +95,7 @@ impl<'a> PendingTakeover<'a> {
     /// If the process is interrupted after this call, the next start installs them.
     pub(super) fn finish(&self, note: &TakeoverNote) -> anyhow::Result<()> {
         let dirs = [self.state(), self.log(), self.wal.to_owned(), self.dir()];
-        let synced = dirs.iter().try_for_each(|dir| sync(dir));
+        let synced = dirs.iter().try_for_each(|dir| sync_dir(dir));
         synced
             .and_then(|()| note.write(&self.dir().join(BUILT)))
             .map_err(|error| path_error(&self.dir(), &error))
@@ -115,7 +114,7 @@ impl<'a> PendingTakeover<'a> {
         };
         placed
             .and_then(|()| fs::rename(&built, self.record_path()))
-            .and_then(|()| sync(self.member))
+            .and_then(|()| sync_dir(self.member))
             .and_then(|()| self.remove())
             .map_err(|error| path_error(&self.dir(), &error))
     }
@@ -124,7 +123,7 @@ impl<'a> PendingTakeover<'a> {
     /// crash can never leave the old store paired with the new log.
     fn set_aside(&self) -> io::Result<()> {
         let (log, store) = (self.log().join(PREVIOUS), self.dir().join(PREVIOUS));
-        let stores = Stores::new(self.member.join("state"));
+        let stores = Stores::new(layout::store(self.member));
         loop {
             let old = stores.newest()?;
             if !old.exists() {
@@ -133,17 +132,17 @@ impl<'a> PendingTakeover<'a> {
             fs::create_dir_all(&log)?;
             fs::create_dir_all(&store)?;
             move_log(self.wal, &log)?;
-            sync(self.wal)?;
+            sync_dir(self.wal)?;
             fs::rename(&old, store.join(old.file_name().unwrap_or_default()))?;
-            sync(self.member)?;
+            sync_dir(self.member)?;
         }
     }
 
     fn replace(&self) -> io::Result<()> {
         move_log(&self.log(), self.wal)?;
-        sync(self.wal)?;
-        fs::rename(self.state(), self.member.join("state"))?;
-        sync(self.member)
+        sync_dir(self.wal)?;
+        fs::rename(self.state(), layout::store(self.member))?;
+        sync_dir(self.member)
     }
 
     /// Removes the files of a finished or abandoned takeover. The `built` marker is removed first,
@@ -152,16 +151,12 @@ impl<'a> PendingTakeover<'a> {
         if self.dir().exists() {
             match fs::remove_file(self.dir().join(BUILT)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => sync(&self.dir())?,
+                _ => sync_dir(&self.dir())?,
             }
         }
-        remove(&self.log())?;
-        remove(&self.dir())
+        remove_dir(&self.log())?;
+        remove_dir(&self.dir())
     }
-}
-
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

@@ -4,22 +4,18 @@
 //! partially restored directory is never served.
 
 use super::{
-    data_dir::RESTORING,
-    directory::{lock, make_dir, path_error, remove},
+    directory::{lock, make_dir},
     first::{initial_identity, nodes},
     ids::restored_cluster_id,
 };
+use crate::inventory::path_error;
 use crate::takeover::placeholder;
 use anyhow::bail;
-use std::{
-    fs::{self, File},
-    io,
-    path::Path,
-};
+use std::{fs, io, path::Path};
 use sternpost_config::Config;
 use sternpost_process::descriptors;
 use sternpost_raft::InitialCluster;
-use sternpost_storage::{Compression, Importer, StorageOptions};
+use sternpost_storage::{Compression, Importer, StorageOptions, layout};
 
 /// A new ext4 volume already contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -37,15 +33,15 @@ pub fn restore(
     let (mut identity, members) = initial_identity(config)?;
     check_free(config)?;
     make_dir(&config.data_dir)?;
-    let staging = config.data_dir.join(RESTORING);
+    let staging = layout::restoring(&config.data_dir);
     make_dir(&staging)?;
     // The rename moves this lock file too, so it becomes the member's lock file.
     let _lock = lock(&staging)?;
-    let state = staging.join("state");
+    let state = layout::store(&staging);
     let scratch = staging.join(SCRATCH);
     // Remove the files of an interrupted restore.
-    for left in [&state, &staging.join("wal"), &scratch] {
-        remove(left).map_err(|error| path_error(left, &error))?;
+    for left in [&state, &layout::log(&staging, None), &scratch] {
+        layout::remove_dir(left).map_err(|error| path_error(left, &error))?;
     }
     make_dir(&state)?;
     make_dir(&scratch)?;
@@ -57,14 +53,11 @@ pub fn restore(
     };
     let mut store = Importer::create(&storage)?;
     let compactions = fill(&mut store, &scratch)?;
-    remove(&scratch).map_err(|error| path_error(&scratch, &error))?;
+    layout::remove_dir(&scratch).map_err(|error| path_error(&scratch, &error))?;
     let origin = InitialCluster::new(nodes(&members));
     let digest = store.finish(compactions, InitialCluster::APPLIED, &origin.membership());
     identity.cluster_id = restored_cluster_id(identity.cluster_id, digest?);
-    let wal = match config.wal_dir.as_os_str().is_empty() {
-        true => staging.join("wal"),
-        false => config.wal_dir.clone(),
-    };
+    let wal = layout::log(&staging, Some(&config.wal_dir));
     make_dir(&wal)?;
     origin.make_log(&wal, identity)?;
     placeholder::install(&staging, &wal);
@@ -78,8 +71,7 @@ fn check_free(config: &Config) -> anyhow::Result<()> {
         Err(error) => error.kind() == io::ErrorKind::NotFound,
         Ok(mut entries) => entries.all(|entry| {
             entry.is_ok_and(|entry| {
-                let name = entry.file_name();
-                name == RESTORING || name == LOST_AND_FOUND
+                entry.path() == layout::restoring(dir) || entry.file_name() == LOST_AND_FOUND
             })
         }),
     };
@@ -98,15 +90,13 @@ fn check_free(config: &Config) -> anyhow::Result<()> {
 
 /// Syncs all directories, then moves the member's directory into place.
 fn install(config: &Config, staging: &Path, wal: &Path) -> io::Result<()> {
-    let sync = |dir: &Path| File::open(dir)?.sync_all();
-    for dir in [&staging.join("state"), wal, staging] {
-        sync(dir)?;
+    for dir in [&layout::store(staging), wal, staging] {
+        layout::sync_dir(dir)?;
     }
     for dir in [wal, &config.data_dir] {
-        sync(&dir.canonicalize()?.join(".."))?;
+        layout::sync_dir(&dir.canonicalize()?.join(".."))?;
     }
-    fs::rename(staging, config.data_dir.join("member"))?;
-    sync(&config.data_dir)
+    layout::rename(staging, &layout::member(&config.data_dir))
 }
 
 #[cfg(test)]

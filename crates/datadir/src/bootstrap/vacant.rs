@@ -7,25 +7,21 @@
 
 use super::{
     DataDir,
-    directory::{lock, make_dir, path_error, remove},
+    directory::{lock, make_dir},
 };
+use crate::inventory::path_error;
 use crate::takeover::TakeoverError;
 use std::{
-    fs::{self, File},
-    io,
+    fs::File,
     path::{Path, PathBuf},
 };
 use sternpost_config::Config;
 use sternpost_raft::wal::{Contents, move_log};
-
-const RETIRED: &str = "retired";
-/// The directory into which a raft log without entries is moved. A first start leaves such a log
-/// behind if it is interrupted early.
-const UNFINISHED: &str = "unfinished";
+use sternpost_storage::layout::{self, Marker};
 
 /// Marks the data in `<data-dir>/member` as retired.
 pub fn retire(member: &Path) -> anyhow::Result<()> {
-    let marked = File::create(member.join(RETIRED)).and_then(|_| sync(member));
+    let marked = Marker::Retired.write(member, "");
     marked.map_err(|error| path_error(member, &error))
 }
 
@@ -41,10 +37,12 @@ impl VacantDir {
     /// Locks the directory. Returns `None` if it holds a member that can start. With
     /// `--force-new-cluster`, the `retired` marker is removed first, so the data is usable again.
     pub fn open(config: &Config) -> anyhow::Result<Option<Self>> {
-        let member = config.data_dir.join("member");
-        let marker = member.join(RETIRED);
-        if config.force_new_cluster && marker.exists() {
-            fs::remove_file(&marker).map_err(|error| path_error(&marker, &error))?;
+        let member = layout::member(&config.data_dir);
+        let marker = Marker::Retired.path(&member);
+        if config.force_new_cluster {
+            Marker::Retired
+                .remove(&member)
+                .map_err(|error| path_error(&marker, &error))?;
         }
         // `clear` can't move etcd's log out of a separate directory.
         let may_retire = config.wal_dir.as_os_str().is_empty() && !config.force_new_cluster;
@@ -75,35 +73,36 @@ impl VacantDir {
         let has_log = |dir: &Path| Contents::of(dir).map(|found| found.has_log).map_err(failed);
         let has_separate_log =
             has_log(&config.wal_dir)? && !config.wal_dir.starts_with(&self.member);
-        if !self.is_retired && !has_separate_log && !has_log(&self.member.join("wal"))? {
+        if !self.is_retired && !has_separate_log && !has_log(&layout::log(&self.member, None))? {
             return Ok(());
         }
-        let name = if self.is_retired { RETIRED } else { UNFINISHED };
+        let aside_in = if self.is_retired {
+            layout::retired
+        } else {
+            layout::unfinished
+        };
         if has_separate_log {
             // Write the `retired` marker before moving the log. Without the marker, a crash after
             // the move would leave a store without its log, and the next start would fail.
             retire(&self.member)?;
-            let (wal, aside) = (&config.wal_dir, config.wal_dir.join(name));
-            remove(&aside).map_err(failed)?;
+            let (wal, aside) = (&config.wal_dir, aside_in(&config.wal_dir));
+            layout::remove_dir(&aside).map_err(failed)?;
             make_dir(&aside)?;
-            let moved = move_log(wal, &aside).and_then(|()| sync(wal));
+            let moved = move_log(wal, &aside).and_then(|()| layout::sync_dir(wal));
             moved.map_err(|error| path_error(wal, &error))?;
         }
-        let aside = config.data_dir.join(name);
-        remove(&aside).map_err(failed)?;
-        fs::rename(&self.member, &aside).map_err(failed)?;
+        let aside = aside_in(&config.data_dir);
+        layout::remove_dir(&aside).map_err(failed)?;
+        layout::rename(&self.member, &aside).map_err(failed)?;
         tracing::info!(to = %aside.display(), "data directory: moved the previous member's data aside");
-        sync(&config.data_dir).map_err(failed)
+        Ok(())
     }
-}
-
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     #[test]
     fn retired_data_and_a_separate_log_are_kept() {

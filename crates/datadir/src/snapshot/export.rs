@@ -11,7 +11,7 @@
 use super::schema::{self, Reader};
 use aws_lc_rs::digest;
 use bytes::Bytes;
-use std::{mem, ops::ControlFlow, sync::Arc, thread};
+use std::{io, mem, ops::ControlFlow, sync::Arc, thread};
 use sternpost_bolt::{Layout, Writer};
 use sternpost_storage::{Fault, HistoryRows, ReadView};
 
@@ -78,6 +78,17 @@ impl Export {
             unhashed: Bytes::new(),
             view,
         })
+    }
+
+    /// Writes the whole snapshot.
+    pub fn write_to(mut self, out: &mut dyn io::Write) -> anyhow::Result<()> {
+        loop {
+            match self.next(&mut || ())? {
+                Piece::Nothing => {}
+                Piece::Data(bytes) => out.write_all(&bytes)?,
+                Piece::Digest(bytes) => return Ok(out.write_all(&bytes)?),
+            }
+        }
     }
 
     /// The length of the file; 0 during the first pass.

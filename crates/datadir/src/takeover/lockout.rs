@@ -16,13 +16,13 @@ use super::{
 };
 use anyhow::anyhow;
 use std::{
-    fs::{self, File},
     io,
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 use sternpost_proto::internal::LogEntry;
 use sternpost_raft::{AppendGuard, LogReader};
+use sternpost_storage::layout::{self, Marker};
 
 /// Locks etcd out before the first write is appended.
 pub struct Lockout {
@@ -41,7 +41,7 @@ impl Lockout {
         if log.iter().all(|file| is_locked(file)) {
             return Ok(None);
         }
-        let note = TakeoverNote::read(&TakeoverNote::path_in(member));
+        let note = TakeoverNote::read(&Marker::Takeover.path(member));
         let lockout = Self {
             member: member.to_owned(),
             wal: wal.to_owned(),
@@ -121,8 +121,7 @@ pub fn unlock(wal: &Path) -> io::Result<()> {
 /// Renames files durably, one after the other.
 fn rename(wal: &Path, log: &[PathBuf], prefix: &str) -> io::Result<()> {
     for file in log {
-        fs::rename(file, wal.join(format!("{prefix}{}", etcd_name(file))))?;
-        File::open(wal)?.sync_all()?;
+        layout::rename(file, &wal.join(format!("{prefix}{}", etcd_name(file))))?;
     }
     Ok(())
 }
@@ -130,6 +129,7 @@ fn rename(wal: &Path, log: &[PathBuf], prefix: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use sternpost_proto::internal::{LogId, Membership, log_entry::Payload};
     use sternpost_raft::{Identity, LogBuilder};
     use sternpost_storage::LogMark;
@@ -160,7 +160,7 @@ mod tests {
         fs::write(dir.path().join("snap/db"), "old").unwrap();
         let last = r#""last":{"term":2,"index":9,"checksum":0}"#;
         let note = format!(r#"{{"format":1,{last},"files":[]{note_fields}}}"#);
-        fs::write(TakeoverNote::path_in(dir.path()), note).unwrap();
+        fs::write(Marker::Takeover.path(dir.path()), note).unwrap();
         dir
     }
 

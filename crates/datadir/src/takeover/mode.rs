@@ -4,10 +4,10 @@
 use super::{lockout, placeholder};
 use anyhow::anyhow;
 use std::{
-    fs::{self, File},
-    io::{self, Write as _},
+    io,
     path::{Path, PathBuf},
 };
+use sternpost_storage::layout::{self, Marker};
 
 /// What the file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum StoredMode {
 /// The mode file of one member.
 #[derive(Clone, Debug)]
 pub struct ModeFile {
-    path: PathBuf,
+    member: PathBuf,
     wal: PathBuf,
 }
 
@@ -29,55 +29,48 @@ impl ModeFile {
     /// The file of the member with these directories: `<data-dir>/member`, and that of its log.
     pub fn of(member: &Path, wal: &Path) -> Self {
         Self {
-            path: member.join("mixed"),
+            member: member.to_owned(),
             wal: wal.to_owned(),
         }
     }
 
     /// The mode; `None` if the cluster has only Sternpost members.
     pub fn read(&self) -> anyhow::Result<Option<StoredMode>> {
-        match fs::read(&self.path) {
-            Ok(text) if text == b"undecided\n" => Ok(Some(StoredMode::Undecided)),
-            Ok(_) => Ok(Some(StoredMode::Mixed)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.error(&error)),
-        }
+        let text = Marker::Mixed
+            .read(&self.member)
+            .map_err(|error| self.error(&error))?;
+        Ok(text.map(|text| match text.as_str() {
+            "undecided\n" => StoredMode::Undecided,
+            _ => StoredMode::Mixed,
+        }))
     }
 
     /// Whether the member has been in mixed mode since its takeover. Its etcd files then end at
     /// another entry than those of the other members.
     pub fn has_been_mixed(&self) -> anyhow::Result<bool> {
-        let has_ended = self.ended().try_exists();
+        let has_ended = Marker::MixedEnded.path(&self.member).try_exists();
         Ok(has_ended.map_err(|error| self.error(&error))?
             || self.read()? == Some(StoredMode::Mixed))
     }
 
     /// Records why the member's state differs from etcd's. Returns the message for the operator.
     pub fn mark_diverged(&self, why: &str) -> String {
-        let path = self.diverged();
+        let path = Marker::MixedDiverged.path(&self.member);
         let message = format!(
             "{why}. Keep a copy of the data directory for a bug report, then remove the member and add it again with an empty data directory. It doesn't start while {} exists",
             path.display()
         );
         // Without the file, the next start finds the difference again.
-        let _ = fs::write(path, &message);
+        let _ = Marker::MixedDiverged.write(&self.member, &message);
         message
     }
 
     /// Fails with the message of [`Self::mark_diverged`], if that was called.
     pub fn check_not_diverged(&self) -> anyhow::Result<()> {
-        match fs::read_to_string(self.diverged()) {
-            Ok(message) if !message.is_empty() => Err(anyhow!(message)),
+        match Marker::MixedDiverged.read(&self.member) {
+            Ok(Some(message)) if !message.is_empty() => Err(anyhow!(message)),
             _ => Ok(()),
         }
-    }
-
-    fn diverged(&self) -> PathBuf {
-        self.path.with_extension("diverged")
-    }
-
-    fn ended(&self) -> PathBuf {
-        self.path.with_extension("ended")
     }
 
     /// Sets the mode durably. For [`StoredMode::Mixed`], locks etcd out first: on its old files, it
@@ -88,27 +81,24 @@ impl ModeFile {
             Some(StoredMode::Mixed) => {
                 lockout::lock(&self.wal).and_then(|()| self.replace("mixed\n"))
             }
-            None if self.read()? == Some(StoredMode::Mixed) => fs::rename(&self.path, self.ended()),
-            None => fs::remove_file(&self.path),
+            None if self.read()? == Some(StoredMode::Mixed) => {
+                let ended = Marker::MixedEnded.path(&self.member);
+                layout::rename(&Marker::Mixed.path(&self.member), &ended)
+            }
+            None => Marker::Mixed.remove(&self.member),
         };
-        let dir = self.path.parent().unwrap_or(&self.path);
-        let synced = written.and_then(|()| File::open(dir)?.sync_all());
-        synced.map_err(|error| self.error(&error))?;
+        written.map_err(|error| self.error(&error))?;
         if mode == Some(StoredMode::Mixed) {
-            placeholder::install(dir, &self.wal);
+            placeholder::install(&self.member, &self.wal);
         }
         Ok(())
     }
 
     fn replace(&self, text: &str) -> io::Result<()> {
-        let unfinished = self.path.with_extension("new");
-        let mut file = File::create(&unfinished)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(unfinished, &self.path)
+        Marker::Mixed.write(&self.member, text)
     }
 
     fn error(&self, error: &io::Error) -> anyhow::Error {
-        anyhow!("{}: {error}", self.path.display())
+        anyhow!("{}: {error}", Marker::Mixed.path(&self.member).display())
     }
 }

@@ -6,11 +6,8 @@
 use super::source::{EntryId, FileStamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{
-    fs::{self, File},
-    io::{self, Write as _},
-    path::{Path, PathBuf},
-};
+use std::{fs, io, path::Path};
+use sternpost_storage::layout;
 
 /// The format that this version writes. Notes in another format are ignored.
 const FORMAT: u32 = 1;
@@ -43,11 +40,6 @@ impl TakeoverNote {
         }
     }
 
-    /// The path of the note about the last completed takeover in `<data-dir>/member`.
-    pub fn path_in(member: &Path) -> PathBuf {
-        member.join("handover")
-    }
-
     /// Reads a note. Returns `None` if it is missing or unreadable. This is not an error, because
     /// the same facts can be derived from the logs, only more slowly.
     pub fn read(path: &Path) -> Option<Self> {
@@ -58,12 +50,7 @@ impl TakeoverNote {
 
     /// Writes the note atomically. It is durable when this function returns.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        let unfinished = path.with_extension("new");
-        let mut file = File::create(&unfinished)?;
-        file.write_all(serde_json::to_string(self)?.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&unfinished, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
+        layout::write_atomically(path, &serde_json::to_vec(self)?)
     }
 
     /// Changes the note of a running member, if there is one.

@@ -12,16 +12,17 @@ use super::{
 };
 use parking_lot::Mutex;
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{self, File},
     io::{self, Read as _, Write as _},
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
+use sternpost_storage::layout::{self, Marker};
 
 /// The first line, by which all versions recognize a placeholder.
 const MARK: &str = "This file is not a database: this member runs Sternpost.\n";
 const ADVICE: &str = "\
 The data is in ../state*. For a backup, run `etcdctl snapshot save`.
+`sternpost snapshot restore DATA-DIR` rescues the data of a stopped member.
 To go back to etcd, restore such a backup, or see `sternpost unlock-etcd --help`.
 ";
 
@@ -37,7 +38,7 @@ pub(crate) fn is_placeholder(path: &Path) -> bool {
 
 /// The path of etcd's database in `<data-dir>/member`, if etcd's data is there.
 pub fn etcd_database(member: &Path) -> Option<PathBuf> {
-    let path = in_place(member);
+    let path = layout::etcd_database(member);
     // If etcd is started while the path is vacant, it creates an empty database before it exits.
     let is_leftover =
         || has_set_aside(member) && Database::open(&path).is_ok_and(|found| found.index == 0);
@@ -53,7 +54,7 @@ pub(crate) fn has_set_aside(member: &Path) -> bool {
 /// logged, because a member must run on a full disk.
 pub(crate) fn install(member: &Path, wal: &Path) {
     let _installing = INSTALLING.lock();
-    let path = in_place(member);
+    let path = layout::etcd_database(member);
     if !is_placeholder(&path)
         && let Err(error) = replace(member)
     {
@@ -75,14 +76,17 @@ pub(crate) fn remove(member: &Path) -> io::Result<()> {
     if !has_set_aside(member) || etcd_database(member).is_some() {
         return Ok(());
     }
-    fs::rename(set_aside(member), in_place(member))?;
-    sync(&member.join("snap"))
+    layout::rename(&set_aside(member), &layout::etcd_database(member))
 }
 
 /// If the text can't be written, etcd's database is still renamed: a missing file makes a backup
 /// fail, but an outdated one doesn't.
 fn replace(member: &Path) -> io::Result<()> {
-    let (snap, path, aside) = (member.join("snap"), in_place(member), set_aside(member));
+    let (snap, path, aside) = (
+        layout::etcd_snap(member),
+        layout::etcd_database(member),
+        set_aside(member),
+    );
     let unfinished = snap.join("db.tmp.placeholder");
     let written = write(&unfinished, &snap);
     if etcd_database(member).is_some() {
@@ -91,17 +95,15 @@ fn replace(member: &Path) -> io::Result<()> {
             // file system has links.
             let _ = fs::hard_link(&path, &aside);
         }
-        fs::rename(&path, &aside)?;
-        sync(&snap)?;
+        layout::rename(&path, &aside)?;
     }
     written.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-    fs::rename(&unfinished, &path)?;
-    sync(&snap)?;
-    sync(member)
+    layout::rename(&unfinished, &path)?;
+    layout::sync_dir(member)
 }
 
 fn write(path: &Path, dir: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    layout::make_dir(dir)?;
     let mut file = File::create(path)?;
     file.write_all([MARK, ADVICE].concat().as_bytes())?;
     file.sync_all()
@@ -111,23 +113,15 @@ fn write(path: &Path, dir: &Path) -> io::Result<()> {
 /// says that the file is unchanged.
 fn record_in_note(member: &Path, wal: &Path) -> anyhow::Result<()> {
     let files = stamps(&EtcdMember {
-        snap: member.join("snap"),
+        snap: layout::etcd_snap(member),
         wal: wal.to_owned(),
     })?;
-    TakeoverNote::update(&TakeoverNote::path_in(member), |note| note.files = files)
+    TakeoverNote::update(&Marker::Takeover.path(member), |note| note.files = files)
         .map_err(anyhow::Error::from)
 }
 
-fn in_place(member: &Path) -> PathBuf {
-    member.join("snap/db")
-}
-
 fn set_aside(member: &Path) -> PathBuf {
-    member.join(format!("snap/{LOCKED}db"))
-}
-
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    layout::etcd_snap(member).join(format!("{LOCKED}db"))
 }
 
 #[cfg(test)]
@@ -140,13 +134,13 @@ mod tests {
     fn with_database() -> TempDir {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("snap")).unwrap();
-        fs::write(in_place(dir.path()), "old").unwrap();
+        fs::write(layout::etcd_database(dir.path()), "old").unwrap();
         dir
     }
 
     fn assert_way_back(member: &Path, expected: &str) {
         install(member, member);
-        assert!(is_placeholder(&in_place(member)) && etcd_database(member).is_none());
+        assert!(is_placeholder(&layout::etcd_database(member)) && etcd_database(member).is_none());
         remove(member).unwrap();
         let database = etcd_database(member).unwrap();
         assert_eq!(fs::read_to_string(database).unwrap(), expected);
@@ -158,7 +152,7 @@ mod tests {
         install(dir.path(), dir.path());
         remove(dir.path()).unwrap();
         assert_eq!(etcd_database(dir.path()), None);
-        let refused = snapshot::File::open(&in_place(dir.path()))
+        let refused = snapshot::File::open(&layout::etcd_database(dir.path()))
             .err()
             .unwrap()
             .to_string();
@@ -170,8 +164,8 @@ mod tests {
         let steps: [fn(&Path); 5] = [
             |_| {},
             |member| fs::write(member.join("snap/db.tmp.placeholder"), "This").unwrap(),
-            |member| fs::hard_link(in_place(member), set_aside(member)).unwrap(),
-            |member| fs::remove_file(in_place(member)).unwrap(),
+            |member| fs::hard_link(layout::etcd_database(member), set_aside(member)).unwrap(),
+            |member| fs::remove_file(layout::etcd_database(member)).unwrap(),
             |member| install(member, member),
         ];
         for done in 1..=steps.len() {
@@ -187,7 +181,7 @@ mod tests {
         let (member, obstacle) = (dir.path(), dir.path().join("snap/db.tmp.placeholder"));
         fs::create_dir(&obstacle).unwrap();
         install(member, member);
-        assert!(!in_place(member).exists());
+        assert!(!layout::etcd_database(member).exists());
         fs::remove_dir(obstacle).unwrap();
 
         // etcd is started by mistake, and leaves an empty database.
@@ -196,7 +190,7 @@ mod tests {
             (writer.finish().unwrap(), writer.take())
         };
         let (_, empty) = fill(Writer::writing(fill(Writer::measuring()).0));
-        fs::write(in_place(member), empty).unwrap();
+        fs::write(layout::etcd_database(member), empty).unwrap();
         assert_way_back(member, "old");
     }
 
@@ -204,7 +198,7 @@ mod tests {
     fn a_database_that_was_restored_over_the_placeholder_is_kept() {
         let dir = with_database();
         install(dir.path(), dir.path());
-        fs::write(in_place(dir.path()), "restored").unwrap();
+        fs::write(layout::etcd_database(dir.path()), "restored").unwrap();
         remove(dir.path()).unwrap();
         assert_way_back(dir.path(), "restored");
     }
@@ -212,7 +206,7 @@ mod tests {
     #[test]
     fn the_note_describes_the_placeholder() {
         let dir = with_database();
-        let (member, path) = (dir.path(), TakeoverNote::path_in(dir.path()));
+        let (member, path) = (dir.path(), Marker::Takeover.path(dir.path()));
         let note = TakeoverNote::new(EntryId::default(), Vec::new());
         note.write(&path).unwrap();
         install(member, member);

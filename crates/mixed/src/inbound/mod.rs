@@ -23,6 +23,7 @@ use sternpost_proto::{
 };
 use sternpost_raft::RaftNode;
 use sternpost_storage::EtcdMembers;
+use sternpost_storage::layout;
 use tokio::sync::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +45,7 @@ pub(crate) struct Local {
 
 impl Local {
     pub(crate) fn new(config: &Config, node: RaftNode, links: Arc<Links>) -> Self {
-        let spool = config.data_dir.join("member/incoming.db");
+        let spool = layout::incoming_from_etcd(&layout::member(&config.data_dir));
         // The file exists only if the last run was interrupted.
         let _ = std::fs::remove_file(&spool);
         Self {

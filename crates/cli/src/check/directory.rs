@@ -1,0 +1,127 @@
+//! The data directory of a stopped member, and the sentences that describe its faults.
+
+use crate::{print, progress::progress};
+use std::path::{Path, PathBuf};
+use sternpost_datadir::inventory::{Examined, Inventory};
+use sternpost_proto::etcdserverpb::AlarmType;
+use sternpost_raft::{Identity, Inspected};
+use sternpost_storage::{ReadView, error::ADVICE, layout::Marker};
+
+/// The markers that keep a member from simply starting, and what they mean.
+const OBSTACLES: [(Marker, &str); 4] = [
+    (
+        Marker::OlderCopy,
+        "lacks entries that its member had acknowledged",
+    ),
+    (
+        Marker::Retired,
+        "is retired: its member was removed or replaced",
+    ),
+    (
+        Marker::Recover,
+        "is in the middle of a recovery, which its next start finishes",
+    ),
+    (
+        Marker::MixedDiverged,
+        "differed from the data of the etcd members",
+    ),
+];
+
+/// A directory that has been read completely.
+pub struct Directory {
+    /// The path as the operator has given it.
+    pub path: PathBuf,
+    pub inventory: Inventory,
+    examined: Examined,
+}
+
+impl Directory {
+    /// Reads the log and the store, and shows the progress.
+    pub fn read(path: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Self> {
+        let inventory = Inventory::find(path, wal_dir)?;
+        inventory.check_ours(path)?;
+        let bytes = inventory.readable_bytes()?;
+        eprintln!(
+            "checking the log in {} and the store in {}: {}",
+            inventory.wal.display(),
+            inventory.store.display(),
+            print::length(bytes)
+        );
+        let mut progress = progress("checked rows", bytes);
+        Ok(Self {
+            path: path.to_owned(),
+            examined: inventory.read(&mut |row| progress.add(row))?,
+            inventory,
+        })
+    }
+
+    /// The content of the files.
+    pub fn data(&self) -> &Inspected {
+        &self.examined.data
+    }
+
+    /// The owner. Without a log, both IDs are 0.
+    pub fn identity(&self) -> Identity {
+        self.data().identity.unwrap_or(Identity {
+            member_id: 0,
+            cluster_id: 0,
+        })
+    }
+
+    /// Whether its member can run on this directory.
+    pub fn can_start(&self) -> bool {
+        self.data().damage.is_empty() && self.obstacles().next().is_none()
+    }
+
+    /// Describes each damage, without the advice to run `check`.
+    pub fn damage(&self) -> impl Iterator<Item = String> {
+        let damage = self.data().damage.iter();
+        damage.map(|it| it.to_string().replace(&format!(". {ADVICE}"), ""))
+    }
+
+    /// Says what the damage costs, and gives the other reasons to doubt the data.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        let of_etcd = self.inventory.etcd_database.as_ref();
+        let of_etcd = of_etcd.map(|_| "also has files of etcd, which were not read: they are newer if etcd has run on them since the takeover");
+        let doubts = self.obstacles().chain(of_etcd).map(str::to_owned);
+        self.loss()
+            .into_iter()
+            .chain(doubts)
+            .map(|it| format!("{} {it}", self.path.display()))
+    }
+
+    fn obstacles(&self) -> impl Iterator<Item = &'static str> {
+        let mut alarms = self.data().state.iter().flat_map(|it| it.view.alarms());
+        let own = self.identity().member_id;
+        let is_blamed = alarms.any(|it| it.alarm() == AlarmType::Corrupt && it.member_id == own);
+        let lists_owner =
+            |view: &ReadView| own == 0 || view.members().iter().any(|it| it.0.0 == own);
+        let is_unlisted = self.data().state.iter().any(|it| !lists_owner(&it.view));
+        let marked = OBSTACLES
+            .into_iter()
+            .filter(|it| self.inventory.is_marked(it.0));
+        marked
+            .map(|it| it.1)
+            .chain(is_blamed.then_some("belongs to a member that the CORRUPT alarm names")).chain(is_unlisted.then_some("has the log of a member that its store doesn't list: that member was joining or removed, or the log is another cluster's"))
+    }
+
+    fn loss(&self) -> Option<String> {
+        let data = self.data();
+        let Some(state) = &data.state else {
+            let hint = data.last_logged.map(|last| format!(
+ "; its log ends at {}, and may continue the store of another member of its cluster: `sternpost check DATA-DIR --wal-dir {} --restore`", last.index + 1, self.inventory.wal.display()));
+            return Some(format!("has no readable state{}", hint.unwrap_or_default()));
+        };
+        let (applied, revision) = (state.view.applied()?, state.view.revision());
+        let rest = match data.last_logged {
+            Some(last) if last > applied && last.index > applied.index => format!(
+                "at least {} later log entries are left out, which may be acknowledged writes",
+                last.index - applied.index
+            ),
+            _ if data.damage.is_empty() => return None,
+            Some(last) if last == applied => "its log shows no later entry".to_owned(),
+            _ => "any later writes were only in its log, and are left out".to_owned(),
+        };
+        Some(format!("is readable up to revision {revision}; {rest}"))
+    }
+}

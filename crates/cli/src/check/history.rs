@@ -1,0 +1,207 @@
+//! Decides whether one copy of a cluster's data has all acknowledged writes of another.
+//!
+//! Revisions alone can't decide that. A deposed leader may have logged more writes than were ever
+//! acknowledged, and two histories use the same revisions for different writes.
+
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    ops::{ControlFlow, RangeInclusive},
+    sync::Arc,
+};
+use sternpost_backup::lineage::Branch;
+use sternpost_storage::{ReadView, StatePoint};
+
+/// The changes of this many revisions are compared between two directories.
+const COMPARED_REVISIONS: i64 = 1000;
+
+/// The part of a history that a directory or the backups of one timeline hold.
+#[derive(Clone, Default)]
+pub struct History {
+    pub cluster_id: u64,
+    /// The timeline, followed by its ancestors.
+    pub lineage: Vec<Branch>,
+    /// The term of the last entry; `None` for backups, which have only committed entries.
+    pub term: Option<u64>,
+    /// The newest state. Backups of format 1 know only its revision.
+    pub last: StatePoint,
+    /// The newest state that is known to be committed.
+    pub committed: StatePoint,
+    /// The last states, if other members compute the same digests for them.
+    pub points: Vec<StatePoint>,
+    /// The newest state of a directory.
+    pub view: Option<Arc<ReadView>>,
+}
+
+impl History {
+    /// The ID of the timeline.
+    pub fn timeline(&self) -> u64 {
+        self.lineage[0].timeline
+    }
+
+    /// Whether a recovery from this copy keeps all writes that `other` may have acknowledged.
+    pub fn contains(&self, other: &Self) -> bool {
+        if self.timeline() == other.timeline() {
+            return self.continues(other);
+        }
+        let revision = other.last.revision;
+        if let Some(shared) = self.shared_with(other.timeline()) {
+            return revision <= shared && !self.has_other_changes(other, revision);
+        }
+        // A restored cluster serves no client before it has drawn its timeline.
+        let is_unused = other.view.as_ref().is_some_and(|it| it.is_new_cluster());
+        let has_its_origin = match &other.lineage[..] {
+            [own, parent, ..] => self.shared_with(parent.timeline) >= Some(own.parent_revision),
+            _ => self.cluster_id == other.cluster_id,
+        };
+        (is_unused && has_its_origin && self.last.revision >= revision)
+            || (revision <= 1 && self.last.revision > 1)
+    }
+
+    /// Whether this copy has the entries that `other`, on the same timeline, knows to be committed.
+    pub fn has_committed_of(&self, other: &Self) -> bool {
+        let point = other.committed;
+        self.last.index >= point.index
+            && self.last.revision >= point.revision
+            && !self.has_other_changes(other, point.revision)
+    }
+
+    fn continues(&self, other: &Self) -> bool {
+        let (own, theirs) = (self.last, other.last);
+        match (self.term, other.term) {
+            _ if own.index == 0 || theirs.index == 0 => own.revision >= theirs.revision,
+            _ if !self.has_committed_of(other) => false,
+            // Raft's rule for elections.
+            (Some(_), Some(_)) => (self.term, own.index) >= (other.term, theirs.index),
+            (_, None) => !self.contradicts(theirs),
+            // The backups have replaced entries that were never committed.
+            (None, _) if other.contradicts(own) => own.index > other.committed.index,
+            (None, _) => own.index >= theirs.index,
+        }
+    }
+
+    fn contradicts(&self, point: StatePoint) -> bool {
+        self.points
+            .iter()
+            .any(|it| it.index == point.index && !it.has_state_of(point))
+    }
+
+    /// The revision at which this history has left a timeline, if that is an ancestor.
+    fn shared_with(&self, timeline: u64) -> Option<i64> {
+        let branch = self
+            .lineage
+            .windows(2)
+            .find(|it| it[1].timeline == timeline)?;
+        Some(branch[0].parent_revision)
+    }
+
+    /// Whether this copy has a change at or shortly before `revision` that `other` never made. The
+    /// current versions of keys show that even after a compaction.
+    fn has_other_changes(&self, other: &Self, revision: i64) -> bool {
+        let (Some(own), Some(theirs)) = (&self.view, &other.view) else {
+            return false;
+        };
+        let after = (revision - COMPARED_REVISIONS)
+            .max(theirs.compact_revision())
+            .max(0);
+        let [own, theirs] = [own, theirs].map(|view| changes(view, after + 1..=revision));
+        own.zip(theirs)
+            .is_none_or(|(own, theirs)| !own.is_subset(&theirs))
+    }
+}
+
+/// The hashes of the history's rows in a range of revisions; `None` if they can't be read.
+fn changes(view: &Arc<ReadView>, revisions: RangeInclusive<i64>) -> Option<BTreeSet<u64>> {
+    let (mut hashes, hasher) = (BTreeSet::new(), BuildHasherDefault::<DefaultHasher>::new());
+    let read = view
+        .history_rows_from(*revisions.start())
+        .step(&mut |key, value| {
+            let revision = key.first_chunk().copied().map(i64::from_be_bytes);
+            if !revision.is_some_and(|it| revisions.contains(&it)) {
+                return ControlFlow::Break(());
+            }
+            hashes.insert(hasher.hash_one((key, value)));
+            ControlFlow::Continue(())
+        });
+    read.ok().map(|_| hashes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sternpost_backup::lineage;
+
+    /// A log with one write per entry, in these terms.
+    fn log(terms: &[u32], committed: usize) -> History {
+        let point = |(index, term): (u32, &u32)| StatePoint {
+            index: index.into(),
+            revision: i64::from(index) + 1,
+            digest: *term,
+        };
+        let points: Vec<_> = (1..).zip(terms).map(point).collect();
+        History {
+            lineage: lineage::of(&[], 7),
+            term: terms.last().copied().map(u64::from),
+            last: points[points.len() - 1],
+            committed: points[committed - 1],
+            points,
+            ..History::default()
+        }
+    }
+
+    fn backups(terms: &[u32]) -> History {
+        History {
+            term: None,
+            points: Vec::new(),
+            ..log(terms, terms.len())
+        }
+    }
+
+    fn restored_at(parent_revision: i64) -> History {
+        let mut history = log(&[1; 9], 9);
+        history.lineage.insert(
+            0,
+            Branch {
+                timeline: 8,
+                parent_revision,
+                ..Branch::default()
+            },
+        );
+        history
+    }
+
+    #[test]
+    fn the_newer_copy_contains_the_older_one() {
+        let deposed = || log(&[1, 1, 1, 1], 1);
+        for (case, newer, older) in [
+            ("a longer log", log(&[1, 1], 1), log(&[1], 1)),
+            ("a later term", log(&[1, 2], 1), deposed()),
+            ("backups of a later term", backups(&[1, 2]), deposed()),
+            ("late backups", deposed(), backups(&[1, 1])),
+            ("a late member", backups(&[1, 1]), log(&[1], 1)),
+            ("a restore", restored_at(3), log(&[1, 1], 2)),
+        ] {
+            assert!(newer.contains(&older) && !older.contains(&newer), "{case}");
+        }
+    }
+
+    #[test]
+    fn neither_of_two_histories_contains_the_other() {
+        let unrelated = History {
+            lineage: lineage::of(&[], 9),
+            ..log(&[1], 1)
+        };
+        for (case, one, other) in [
+            ("reverted", log(&[1, 2], 2), log(&[1, 1, 1], 3)),
+            (
+                "reverted, with backups",
+                backups(&[1, 1]),
+                log(&[1, 2, 2], 3),
+            ),
+            ("restored too early", restored_at(2), log(&[1, 1], 2)),
+            ("founded again", unrelated, log(&[1, 1], 2)),
+        ] {
+            assert!(!one.contains(&other) && !other.contains(&one), "{case}");
+        }
+    }
+}
