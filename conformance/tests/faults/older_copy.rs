@@ -1,6 +1,6 @@
 //! A member that is started on an older copy of its data has lost entries that it acknowledged, so
-//! it must not rejoin the cluster. It exits with an error on every start, and the other members
-//! continue.
+//! it must not rejoin the cluster. It exits with an error for as long as the other members
+//! remember those entries, and they continue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -142,7 +142,6 @@ async fn a_member_on_an_older_copy_exits_until_it_is_added_again() {
     cluster.restore_data(&copied);
     assert_refuses_to_start(&mut cluster, nth, id);
     writer.wait_for_writes().await;
-    // The member has recorded that it lost entries, so it exits without asking the other members.
     assert_refuses_to_start(&mut cluster, nth, id);
     writer.check(&cluster, leader).await;
     are_idle(&cluster).await;

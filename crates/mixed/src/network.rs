@@ -9,13 +9,13 @@ use crate::{
     outbound::EtcdChannel,
 };
 use futures_util::{future::BoxFuture, stream::BoxStream};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use sternpost_config::{Config, join_urls};
 use sternpost_datadir::takeover::{ModeFile, StoredMode};
 use sternpost_proto::internal as pb;
 use sternpost_raft::peer::{
-    Call, Caller, Dial, GrpcTransport, Incoming, NoTransport, PeerChannel, PeerError, Route,
-    Transport,
+    Call, Caller, Dial, GrpcTransport, Incoming, NoTransport, OriginCheck, PeerChannel, PeerError,
+    Route, Transport,
 };
 use sternpost_storage::ReadHandle;
 use tokio::sync::{Notify, watch};
@@ -98,6 +98,10 @@ impl Transport for Network {
             }
             keeping.await;
         })
+    }
+
+    fn set_origin(&self, origin: Weak<OriginCheck>) {
+        self.grpc.set_origin(origin);
     }
 
     fn is_mixed(&self) -> bool {

@@ -7,17 +7,21 @@ use crate::{
 use std::collections::BTreeMap;
 
 /// Bootstraps the cluster on its first start. A sole voter also campaigns at once, since no other
-/// member could become the leader.
+/// member could become the leader. Nor could another member lift its `earlier_refusal`.
 pub(crate) async fn begin(
     raft: &Raft,
     member: u64,
     bootstrap: &Bootstrap,
+    earlier_refusal: Option<String>,
 ) -> Result<(), OpenError> {
     bootstrap_cluster(raft, bootstrap).await?;
     let refused = |error: &dyn std::fmt::Display| OpenError::Consensus(error.to_string());
     let sole = raft
         .with_raft_state(move |state| is_sole_voter(state.membership_state.effective(), member));
     if sole.await.map_err(|error| refused(&error))? {
+        if let Some(text) = earlier_refusal {
+            return Err(OpenError::Identity(text));
+        }
         raft.trigger()
             .elect(false)
             .await

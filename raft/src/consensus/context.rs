@@ -4,8 +4,8 @@ use crate::{
     apply::{Feed, HousekeeperSignal},
     housekeeping::Disks,
     peer::{
-        Acknowledgements, Candidacy, ConsensusPermit, LeaderContact, Reports, TakeoverCheck,
-        Transport,
+        Acknowledgements, Candidacy, ConsensusPermit, LeaderContact, OriginCheck, Reports,
+        TakeoverCheck, Transport,
     },
     proposals::{CompletionChannels, Forwarded},
     state::{Positions, Snapshots},
@@ -40,6 +40,7 @@ pub(crate) struct Context {
     pub(crate) candidacy: Arc<Candidacy>,
     /// The last term and entry that each other member has acknowledged.
     pub(crate) acknowledged: Arc<Acknowledgements>,
+    pub(crate) origin: Arc<OriginCheck>,
     pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) housekeeper_signal: HousekeeperSignal,
 }

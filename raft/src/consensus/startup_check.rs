@@ -12,6 +12,10 @@
 //! member does not campaign, and does not vote for a candidate whose log is shorter than that
 //! voter's.
 //!
+//! If an earlier run has exited on this data, the loss is certain, and neither wait has a time limit.
+//! Once every voter has answered and none remembers the acknowledgements, the longest log has all
+//! writes that still exist. So a cluster serves again after all its machines were reverted.
+//!
 //! The responses also reveal a second kind of stale data, an outdated takeover: see
 //! [`TakeoverCheck`].
 
@@ -57,6 +61,8 @@ struct Voter {
     channel: Arc<dyn PeerChannel>,
     /// The voter's vote and last entry, from its first response.
     first: Option<VoterLog>,
+    /// The voters in its member list.
+    listed: Vec<u64>,
 }
 
 /// A voter's vote and the last entry in its log.
@@ -79,6 +85,9 @@ impl StartupCheck {
 
     async fn ask_all(&self) -> Option<()> {
         let mut voters = self.voters().await?;
+        if let Some(refusal) = self.permit.earlier_refusal() {
+            return self.catch_up_with_all(&mut voters, &refusal).await;
+        }
         let begun = Instant::now();
         let limit = begun + self.peers.timing.startup_wait();
         let first = voters.iter_mut().map(|voter| self.until_answer(voter));
@@ -108,6 +117,42 @@ impl StartupCheck {
         Some(())
     }
 
+    /// The check for data that is known to be a stale copy.
+    async fn catch_up_with_all(&self, voters: &mut [Voter], refusal: &str) -> Option<()> {
+        tracing::warn!("startup check: waiting until all other voters answer, because {refusal}");
+        let answers = join_all(voters.iter_mut().map(|voter| self.until_log(voter))).await;
+        answers.into_iter().collect::<Option<()>>()?;
+        let was_asked = |id: &u64| *id == self.member || voters.iter().any(|it| it.id == *id);
+        if !voters.iter().flat_map(|it| &it.listed).all(was_asked) {
+            // A voter that was added after the copy was made may have the only newer log.
+            self.permit.stop(refusal.to_owned());
+            return None;
+        }
+        self.adopt(voters).await?;
+        self.permit.grant();
+        let longest = voters.iter().filter_map(|voter| voter.first?.end).max();
+        while acknowledged::own(&self.log).await.ok()?.last < longest {
+            self.round_pause().await;
+        }
+        for voter in voters {
+            self.permit.set_ahead(voter.id, None);
+        }
+        self.permit.settle();
+        self.permit.lift_earlier_refusal();
+        Some(())
+    }
+
+    /// A voter with a stalled disk answers, but doesn't report its log.
+    async fn until_log(&self, voter: &mut Voter) -> Option<()> {
+        loop {
+            self.until_answer(voter).await?;
+            if voter.first.take_if(|it| it.end.is_none()).is_none() {
+                return Some(());
+            }
+            self.round_pause().await;
+        }
+    }
+
     fn round_pause(&self) -> Sleep {
         sleep(self.peers.timing.tick())
     }
@@ -132,6 +177,7 @@ impl StartupCheck {
             id,
             channel: self.peers.channel(id, &node.peer_urls, Purpose::Control),
             first: None,
+            listed: Vec::new(),
         };
         Some(others.into_iter().map(voter).collect())
     }
@@ -163,6 +209,8 @@ impl StartupCheck {
             let acknowledged = Acknowledged::from_message(acknowledged);
             self.permit.compare(own, acknowledged).ok()?;
         }
+        let listed = answer.members.iter().filter(|it| !it.is_learner);
+        voter.listed = listed.filter_map(|it| Some(it.node.as_ref()?.id)).collect();
         let first = voter.first.get_or_insert(VoterLog {
             vote: answer.vote,
             end: answer.last.as_ref().map(log_id_from_message),

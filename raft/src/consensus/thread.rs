@@ -147,10 +147,11 @@ async fn end(mut tasks: JoinSet<()>, raft: &Raft) {
 
 impl Engine {
     async fn start(self, member: u64, peers: Peers, log: LogStore) -> Result<Raft, OpenError> {
+        let refusal = peers.takeover.permit.earlier_refusal();
         let raft = Raft::build(member, Arc::new(self.config), peers, log, self.applier).await;
         let raft = raft.map_err(|error| OpenError::Consensus(error.to_string()))?;
         raft.run();
-        if let Err(error) = begin(&raft, member, &self.bootstrap).await {
+        if let Err(error) = begin(&raft, member, &self.bootstrap, refusal).await {
             let _ = raft.shutdown().await;
             return Err(error);
         }

@@ -12,7 +12,9 @@ use crate::{
         Disks, Housekeeper, PURGE_ENTRIES_MIN, Purge, Purger, RECLAIM_REQUESTS_MAX, ReclaimRequest,
         Retention, Rules,
     },
-    peer::{Candidacy, ConsensusPermit, LagRule, LeaderContact, Peers, RecordingTransport},
+    peer::{
+        Candidacy, ConsensusPermit, LagRule, LeaderContact, OriginCheck, Peers, RecordingTransport,
+    },
     proposals::{BATCHES_MAX, Forwarded, ProposalQueues},
     space::Space,
     state::{DataLocation, Positions, Snapshots},
@@ -137,6 +139,12 @@ fn context(
         space.clone(),
         observer,
     );
+    let origin = Arc::new(OriginCheck::new(
+        identity.cluster_id,
+        reads.clone(),
+        log.clone(),
+    ));
+    options.transport.set_origin(Arc::downgrade(&origin));
     let context = Context {
         identity,
         election_timeout: options.election_timeout,
@@ -163,6 +171,7 @@ fn context(
         reports: Arc::default(),
         candidacy: Arc::new(Candidacy::new(options.leader_preference)),
         acknowledged: Arc::default(),
+        origin,
         permit: Arc::new(permit),
         housekeeper_signal,
     };

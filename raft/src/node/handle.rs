@@ -110,6 +110,7 @@ impl RaftNode {
             candidacy: context.candidacy.clone(),
             disks: context.disks.clone(),
             acknowledged: context.acknowledged.clone(),
+            origin: context.origin.clone(),
             permit: context.permit.clone(),
             takeover: context.takeover_check(),
             transport: context.transport.clone(),

@@ -37,11 +37,15 @@ impl RaftNode {
             options.bootstrap = Bootstrap::Join { identity };
         }
         let opened = open_state(&options, &log).and_then(|state| {
-            accept(&options, &log, &recovered, &state)?;
-            Ok(state)
+            let refusal = accept(&options, &log, &recovered, &state)?;
+            Ok((state, refusal))
         });
         match opened {
-            Ok(state) => start(assemble(options, identity, log, state, faults)),
+            Ok((state, refusal)) => {
+                let assembly = assemble(options, identity, log, state, faults);
+                assembly.context.permit.set_earlier_refusal(refusal);
+                start(assembly)
+            }
             Err(error) => {
                 log.close();
                 Err(error)
@@ -50,26 +54,31 @@ impl RaftNode {
     }
 }
 
-/// Returns an error if an earlier run has found that this directory contains a stale copy of the
+/// Returns the refusal if an earlier run has found that this directory contains a stale copy of the
 /// member's data. `--force-new-cluster` accepts such a copy and makes this member the only one.
 fn accept(
     options: &NodeOptions,
     log: &LogStore,
     recovered: &Recovered,
     state: &OpenedState,
-) -> Result<(), OpenError> {
+) -> Result<Option<String>, OpenError> {
     let member = recovered.identity.member_id;
     let place = DataLocation::new(member, &options.wal_dir, &options.storage.path);
     if options.force_new_cluster {
         force::make_sole_member(log, recovered, &state.machine)?;
-        return place.accept();
+        return place.accept().map(|()| None);
     }
     let applied = state.machine.applied();
     let applied = applied.map(|mark| log_id(mark.term, mark.index));
-    place.check(Acknowledged {
+    let refusal = place.check(Acknowledged {
         term: recovered.vote.map_or(0, |vote| vote.leader_id.term),
         last: recovered.last.max(applied),
-    })
+    })?;
+    match refusal {
+        // etcd members don't report the ends of their logs.
+        Some(text) if options.transport.is_mixed() => Err(OpenError::Identity(text)),
+        refusal => Ok(refusal),
+    }
 }
 
 fn start(assembly: Assembly) -> Result<RaftNode, OpenError> {

@@ -1,5 +1,6 @@
 //! The metadata of each call on the peer port: caller, callee and versions.
 
+use super::origin::Origin;
 use std::fmt;
 use tonic::{
     Status,
@@ -16,6 +17,8 @@ const FROM: &str = "sternpost-from";
 const TO: &str = "sternpost-to";
 const PROTOCOL: &str = "sternpost-protocol";
 const LEVEL: &str = "sternpost-feature-level";
+const ORIGIN: &str = "sternpost-origin";
+const LOG_END: &str = "sternpost-log-end";
 
 /// The caller and the callee of a call, and the caller's versions.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub struct Caller {
     pub protocol: u32,
     /// The newest feature level that the caller can apply.
     pub feature_level: u32,
+    /// How the caller's log began.
+    pub origin: Origin,
 }
 
 impl fmt::Debug for Caller {
@@ -51,6 +56,7 @@ impl Caller {
             to,
             protocol: PROTOCOL_MAX,
             feature_level: sternpost_storage::feature_level::supported(),
+            origin: Origin::Unknown,
         }
     }
 
@@ -64,6 +70,11 @@ impl Caller {
         metadata.insert(TO, text(format!("{:x}", self.to)));
         metadata.insert(PROTOCOL, text(self.protocol.to_string()));
         metadata.insert(LEVEL, text(self.feature_level.to_string()));
+        match self.origin {
+            Origin::Unknown => None,
+            Origin::Pending { log_end } => metadata.insert(LOG_END, log_end.into()),
+            Origin::Timeline(id) => metadata.insert(ORIGIN, id.into()),
+        };
     }
 
     /// Reads the fields from gRPC metadata.
@@ -80,12 +91,23 @@ impl Caller {
             u32::try_from(field(name, 10)?)
                 .map_err(|_| Status::invalid_argument(format!("{name} is too large")))
         };
+        let origin = match (
+            metadata.contains_key(ORIGIN),
+            metadata.contains_key(LOG_END),
+        ) {
+            (true, _) => Origin::Timeline(field(ORIGIN, 10)?),
+            (_, true) => Origin::Pending {
+                log_end: field(LOG_END, 10)?,
+            },
+            _ => Origin::Unknown,
+        };
         Ok(Self {
             cluster_id: field(CLUSTER_ID, 16)?,
             from: field(FROM, 16)?,
             to: field(TO, 16)?,
             protocol: small(PROTOCOL)?,
             feature_level: small(LEVEL)?,
+            origin,
         })
     }
 }
@@ -96,10 +118,19 @@ mod tests {
 
     #[test]
     fn caller_metadata_round_trips() {
-        let caller = Caller::new(u64::MAX, 0x8e9e_05c5, 7);
-        let mut metadata = MetadataMap::new();
-        caller.write(&mut metadata);
-        assert_eq!(Caller::read(&metadata).unwrap(), caller);
+        for origin in [
+            Origin::Unknown,
+            Origin::Pending { log_end: 2 },
+            Origin::Timeline(u64::MAX),
+        ] {
+            let caller = Caller {
+                origin,
+                ..Caller::new(u64::MAX, 0x8e9e_05c5, 7)
+            };
+            let mut metadata = MetadataMap::new();
+            caller.write(&mut metadata);
+            assert_eq!(Caller::read(&metadata).unwrap(), caller);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::{
     dial::{Dial, PlainTcp, UrlChoice},
     errors::incoming,
     link::{CONNECTION_WINDOW, Links, MemberConnection, STREAM_WINDOW},
+    origin::{Origin, OriginCheck},
     repeated::{Repeated, repeats},
     transport::{
         Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Purpose, Route, Transport,
@@ -14,11 +15,12 @@ use super::{
 use crate::types::Timing;
 use futures_util::{Stream, future::BoxFuture, stream::BoxStream};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use std::{
     future::Future,
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll},
     time::Duration,
 };
@@ -38,6 +40,7 @@ pub struct GrpcTransport {
     dial: Arc<dyn Dial>,
     timeout: Duration,
     links: Links,
+    origin: Arc<Mutex<Weak<OriginCheck>>>,
 }
 
 impl GrpcTransport {
@@ -53,12 +56,22 @@ impl GrpcTransport {
             dial,
             timeout,
             links,
+            origin: Arc::default(),
         }
     }
 
     /// Returns a transport that makes its connections in the same way, but has another timeout.
     pub fn with_idle_timeout(&self, timeout: Duration) -> Self {
         Self::new(self.dial.clone(), timeout)
+    }
+
+    /// Wraps a message in a request that names the caller and its current origin.
+    pub fn request<T>(&self, caller: Caller, message: T) -> Request<T> {
+        let check = self.origin.lock().upgrade();
+        let origin = check.map_or(Origin::Unknown, |it| it.own());
+        let mut request = Request::new(message);
+        Caller { origin, ..caller }.write(request.metadata_mut());
+        request
     }
 
     /// The connection to a member that all calls with the route's purpose share. A new one runs on
@@ -118,11 +131,16 @@ impl Transport for GrpcTransport {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Arc::new(GrpcChannel {
+            transport: self.clone(),
             client,
             caller,
             heartbeats: Repeated::default(),
             read_indexes: Repeated::default(),
         })
+    }
+
+    fn set_origin(&self, origin: Weak<OriginCheck>) {
+        *self.origin.lock() = origin;
     }
 
     fn keep(&self, caller: Caller, urls: &[String]) -> BoxFuture<'static, ()> {
@@ -145,6 +163,7 @@ impl Transport for GrpcTransport {
 
 /// A connection to one member.
 struct GrpcChannel {
+    transport: GrpcTransport,
     client: PeerClient<MemberConnection>,
     caller: Caller,
     heartbeats: Repeated<pb::AppendRequest, pb::AppendResponse>,
@@ -153,9 +172,7 @@ struct GrpcChannel {
 
 impl GrpcChannel {
     fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        self.caller.write(request.metadata_mut());
-        request
+        self.transport.request(self.caller, message)
     }
 }
 

@@ -9,6 +9,7 @@ use super::{
     codec::{Convert, transfer_to_message},
     deferred_acks::{self, DeferrableAcks},
     leader_contact::LeaderContact,
+    origin::OriginCheck,
     permit::ConsensusPermit,
     propose::{ProposalContext, Proposals},
     reach::reachable,
@@ -65,6 +66,7 @@ pub(crate) struct EndpointParts {
     pub(crate) disks: Disks,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,
+    pub(crate) origin: Arc<OriginCheck>,
     pub(crate) takeover: TakeoverCheck,
     pub(crate) transport: Arc<dyn Transport>,
 }
@@ -170,6 +172,7 @@ impl Endpoint {
         if caller.from == member_id {
             return refused(format!("the caller has this member's ID {member_id:x}"));
         }
+        self.parts.origin.admit(caller)?;
         if is_removed(&self.parts.reads, caller.from) {
             return Err(PeerError::Removed);
         }
@@ -181,6 +184,12 @@ impl Endpoint {
             ));
         }
         Ok(())
+    }
+
+    /// Like `admit`, for a leader that opens a stream. Only then is its metadata current.
+    pub(super) fn admit_leader(&self, caller: &Caller) -> Result<(), PeerError> {
+        self.admit(caller)?;
+        self.parts.origin.admit_leader(caller)
     }
 
     /// Like `admit`, for requests that openraft keeps in memory until they are written. Refuses
@@ -369,7 +378,8 @@ impl Endpoint {
         let id = self.parts.identity.member_id;
         let text = format!(
             "member {id:x} has already been bootstrapped: member {:x} has seen it before, but its raft log is new. Restore \
-             its data, or remove the member (etcdctl member remove {id:x}) and add it again",
+             its data, or remove the member (etcdctl member remove {id:x}) and add it again; without a quorum, \
+             start the member with the data once with --force-new-cluster",
             caller.from
         );
         self.parts.faults.raise(&text);

@@ -17,6 +17,7 @@
 //! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
 //!   this member may take part in consensus after startup. `takeover`: whether its data is older
 //!   than etcd's. `virtual_voter`: the extra voter during a change in a mixed cluster.
+//! - `origin`: whether a caller with this cluster's ID has this cluster's log.
 
 pub(crate) mod acknowledged;
 mod ask;
@@ -35,6 +36,7 @@ mod lag;
 mod leader_contact;
 mod link;
 mod network;
+mod origin;
 mod permit;
 mod propose;
 mod reach;
@@ -69,6 +71,7 @@ pub use self::{
     dial::{Connection, Dial, Dialled, PlainTcp},
     endpoint::Endpoint,
     link::MemberConnection,
+    origin::{Origin, OriginCheck},
     service::PeerService,
     transport::{
         Call, Incoming, MESSAGE_BYTES_MAX, NoTransport, PeerChannel, PeerError, Purpose, Route,

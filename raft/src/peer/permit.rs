@@ -34,6 +34,8 @@ pub(crate) struct ConsensusPermit {
     /// Running voters whose log was longer than this member's in their first response, each with
     /// its last entry at that time.
     ahead: Mutex<BTreeMap<u64, LogId>>,
+    /// Set while the data is marked as a stale copy by an earlier run.
+    earlier_refusal: Mutex<Option<String>>,
     place: DataLocation,
     faults: FaultReporter,
 }
@@ -44,8 +46,31 @@ impl ConsensusPermit {
         Self {
             phase: watch::Sender::new(Phase::Asking),
             ahead: Mutex::default(),
+            earlier_refusal: Mutex::default(),
             place,
             faults,
+        }
+    }
+
+    /// Why an earlier run has refused this data, if it has.
+    pub(crate) fn earlier_refusal(&self) -> Option<String> {
+        self.earlier_refusal.lock().clone()
+    }
+
+    pub(crate) fn set_earlier_refusal(&self, text: Option<String>) {
+        *self.earlier_refusal.lock() = text;
+    }
+
+    /// Removes the mark of an earlier run, because this member has all entries that still exist.
+    pub(crate) fn lift_earlier_refusal(&self) {
+        if *self.phase.borrow() == Phase::Refused || self.earlier_refusal.lock().take().is_none() {
+            return;
+        }
+        match self.place.accept() {
+            Ok(()) => tracing::warn!(
+                "startup check: this member was rolled back, and continues with the newest data that any voter has"
+            ),
+            Err(error) => self.faults.raise(&error.to_string()),
         }
     }
 
@@ -102,16 +127,18 @@ impl ConsensusPermit {
     /// Stops this member, because its data is a stale copy.
     pub(super) fn refuse(&self, own: Acknowledged, acknowledged: Acknowledged) -> PeerError {
         self.phase.send_replace(Phase::Refused);
-        let text = self.place.mark_stale(own, acknowledged);
-        self.faults.raise(&text);
-        PeerError::Broken(text)
+        self.stop(self.place.mark_stale(own, acknowledged))
     }
 
     /// Stops this member, because its data is older than etcd's. The data was migrated from etcd's
     /// log at term `own`, but etcd later served the cluster again and reached term `theirs`.
     pub(super) fn refuse_takeover(&self, own: u64, theirs: u64) -> PeerError {
+        self.stop(self.place.describe_takeover(own, theirs))
+    }
+
+    /// Stops this member with an error for the operator.
+    pub(crate) fn stop(&self, text: String) -> PeerError {
         self.phase.send_replace(Phase::Refused);
-        let text = self.place.describe_takeover(own, theirs);
         self.faults.raise(&text);
         PeerError::Broken(text)
     }

@@ -58,6 +58,7 @@ impl Peer for PeerService {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (caller, requests) = open(request)?;
+        self.endpoint.admit_leader(&caller)?;
         outgoing(self.endpoint.append(&caller, incoming(requests)))
     }
 
@@ -65,6 +66,8 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendOneStream>, Status> {
+        let caller = Caller::read(request.metadata())?;
+        self.endpoint.admit_leader(&caller)?;
         let endpoint = self.endpoint.clone();
         let answer = move |caller, request| {
             let endpoint = endpoint.clone();
@@ -105,6 +108,7 @@ impl Peer for PeerService {
         request: Request<Streaming<pb::SnapshotUpload>>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let (caller, upload) = open(request)?;
+        self.endpoint.admit_leader(&caller)?;
         outgoing(self.endpoint.snapshot(&caller, incoming(upload)))
     }
 

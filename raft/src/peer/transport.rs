@@ -1,9 +1,9 @@
 //! The interface to other members: one channel for each member and purpose, the calls
 //! on it, and their errors.
 
-use super::caller::Caller;
+use super::{caller::Caller, origin::OriginCheck};
 use futures_util::{future::BoxFuture, stream::BoxStream};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use sternpost_proto::internal as pb;
 use sternpost_storage::ReadHandle;
 use thiserror::Error;
@@ -51,6 +51,9 @@ pub trait Transport: Send + Sync + 'static {
     fn keep(&self, _caller: Caller, _urls: &[String]) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
+
+    /// Makes all later calls name this member's origin. A strong reference would keep the store open.
+    fn set_origin(&self, _origin: Weak<OriginCheck>) {}
 
     /// Whether the cluster may have etcd members.
     fn is_mixed(&self) -> bool {

@@ -1,27 +1,18 @@
 //! Refuses a data directory that contains a stale copy of its member's data. Messages and
 //! identifiers call this an "older copy".
 //!
-//! When a node detects a stale copy, it writes a marker file (the note) that prevents the member
-//! from starting in this directory again. The note contains the member's ID, and the term and entry
-//! that the member had acknowledged. The note is removed if a later start finds that the log
-//! reaches that term and entry, which means that the newer data was restored. It is also removed if
-//! the directory now belongs to another member.
+//! When a node detects a stale copy, it writes a marker file (the note) and exits. The note contains
+//! the member's ID, and the term and entry that the member had acknowledged. It is removed if a later
+//! start finds that the log reaches that term and entry, which means that the newer data was
+//! restored, or that the directory belongs to another member. Otherwise the member stays out of
+//! consensus until `consensus::startup_check` has heard from every voter.
 
 use crate::types::{Acknowledged, OpenError, log_id};
 use std::{
-    fs::{self, File},
-    io::{self, Write as _},
+    io,
     path::{Path, PathBuf},
 };
-
-/// The file name of the note, next to the state machine's stores.
-const NOTE: &str = "acknowledged";
-
-/// Whether a node has refused the data in `dir`, the parent directory of the stores, as a stale
-/// copy.
-pub fn is_older_copy(dir: &Path) -> bool {
-    dir.join(NOTE).exists()
-}
+use sternpost_storage::layout::Marker;
 
 /// A member, and the location of its data.
 #[derive(Clone, Debug)]
@@ -54,25 +45,24 @@ impl DataLocation {
         self.describe(found, acknowledged)
     }
 
-    /// Returns an error if an earlier run has refused this data and it has not been replaced since.
-    pub(crate) fn check(&self, found: Acknowledged) -> Result<(), OpenError> {
+    /// Returns the refusal of an earlier run, unless the data has been replaced since.
+    pub(crate) fn check(&self, found: Acknowledged) -> Result<Option<String>, OpenError> {
         let noted = self.read().map_err(|error| self.failed(error))?;
         let Some((member, acknowledged)) = noted else {
-            return Ok(());
+            return Ok(None);
         };
         if member == self.member && found < acknowledged {
-            return Err(OpenError::Identity(self.describe(found, acknowledged)));
+            return Ok(Some(self.describe(found, acknowledged)));
         }
         tracing::info!("data directory: the older copy of a member's data has been replaced");
-        self.accept()
+        self.accept().map(|()| None)
     }
 
     /// Removes the note, if there is one: the data is valid, or an operator has accepted it.
     pub(crate) fn accept(&self) -> Result<(), OpenError> {
-        match fs::remove_file(self.note()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(error)),
-            _ => Ok(()),
-        }
+        Marker::OlderCopy
+            .remove(&self.parent)
+            .map_err(|error| self.failed(error))
     }
 
     fn failed(&self, source: io::Error) -> OpenError {
@@ -95,7 +85,8 @@ impl DataLocation {
         format!(
             "the data directory {}{log} holds an older copy of the data of member {member:x}: it ends at {found}, \
              but the member has acknowledged {acknowledged}; remove the member (etcdctl member remove {member:x}), \
-             clear the directory and add the member again",
+             clear the directory and add the member again; without a quorum, stop all members and then start all of \
+             them, or start the one with the newest data once with --force-new-cluster",
             parent.display()
         )
     }
@@ -112,25 +103,20 @@ impl DataLocation {
     }
 
     fn note(&self) -> PathBuf {
-        self.parent.join(NOTE)
+        Marker::OlderCopy.path(&self.parent)
     }
 
     fn write(&self, acknowledged: Acknowledged) -> io::Result<()> {
         let last = acknowledged.last.map_or("-".to_owned(), |last| {
             format!("{} {}", last.leader_id.term, last.index)
         });
-        let unfinished = self.note().with_extension("new");
-        let mut file = File::create(&unfinished)?;
-        writeln!(file, "{:x} {} {last}", self.member, acknowledged.term)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, self.note())?;
-        File::open(&self.parent)?.sync_all()
+        let text = format!("{:x} {} {last}\n", self.member, acknowledged.term);
+        Marker::OlderCopy.write(&self.parent, &text)
     }
 
     fn read(&self) -> io::Result<Option<(u64, Acknowledged)>> {
-        let text = match fs::read_to_string(self.note()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            text => text?,
+        let Some(text) = Marker::OlderCopy.read(&self.parent)? else {
+            return Ok(None);
         };
         let noted = parse(&text).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Some(noted))
@@ -165,7 +151,7 @@ mod tests {
         let state = |term, last| Acknowledged { term, last };
         let old = state(3, Some(log_id(2, 8)));
         for acknowledged in [state(3, Some(log_id(3, 99))), state(4, None)] {
-            place.check(old).unwrap();
+            assert_eq!(place.check(old).unwrap(), None);
             let text = place.mark_stale(old, acknowledged);
             for part in [
                 "member remove ab",
@@ -175,15 +161,15 @@ mod tests {
                 assert!(text.contains(part), "{text}");
             }
             for _ in 0..2 {
-                assert_eq!(place.check(old).unwrap_err().to_string(), text);
+                assert_eq!(place.check(old).unwrap().as_ref(), Some(&text));
             }
-            place.check(acknowledged).unwrap();
+            assert_eq!(place.check(acknowledged).unwrap(), None);
         }
         place.mark_stale(old, state(4, None));
         let other = DataLocation::new(0xcd, &dir.path().join("wal"), &dir.path().join("state"));
         other.check(Acknowledged::default()).unwrap();
-        place.check(old).unwrap();
-        fs::write(place.note(), "ab 3 x").unwrap();
+        assert_eq!(place.check(old).unwrap(), None);
+        std::fs::write(place.note(), "ab 3 x").unwrap();
         place.check(old).unwrap_err();
     }
 }

@@ -111,7 +111,7 @@ async fn end(node: RaftNode) {
 }
 
 /// The member stops when it learns that it had acknowledged more than its log contains. It then
-/// refuses to start until the newer data is restored.
+/// gives no vote until the newer data is restored.
 #[tokio::test]
 async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
@@ -150,10 +150,12 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     end(node).await;
 
     *other.0.last_ack.lock() = None;
-    let Err(refused) = RaftNode::open(two(&data, &other, &faults)) else {
-        panic!("the member restarted on the older copy");
-    };
-    assert_eq!(refused.to_string(), found[0]);
+    let options = two(&data, &other, &faults);
+    let longer_than_the_usual_wait = options.election_timeout;
+    let node = RaftNode::open(options).unwrap();
+    let vote = timeout(longer_than_the_usual_wait, request_vote(&node)).await;
+    vote.expect_err("the member waits for the other voter");
+    end(node).await;
     copy(&new.join("wal"), &data);
     copy(&new.join("db"), &data);
     let node = RaftNode::open(two(&data, &other, &faults)).unwrap();

@@ -69,9 +69,7 @@ impl LeaderLink {
 
     /// Wraps a message in a request that identifies this member as the caller.
     pub fn request<T>(&self, to: u64, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        self.caller(to).write(request.metadata_mut());
-        request
+        self.transport.request(self.caller(to), message)
     }
 
     /// Waits until there is a leader. Returns etcd's error if there is still none at `deadline`.
