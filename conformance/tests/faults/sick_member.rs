@@ -1,6 +1,7 @@
 //! One member that can't serve must cost etcd's Go client nothing, and must come back by itself. A
 //! member that is only slow must keep serving.
 
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::time::Duration;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::disk::faults::{Fault, Faults};
@@ -89,14 +90,66 @@ async fn a_follower_whose_sync_hangs_sheds_its_clients() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_can_not_read_its_files_sheds_its_clients() {
     let (cluster, faults) = with_faults().await;
-    put(&cluster, SICK, 0, 1 << 20).await.expect("all is well");
+    fail_a_read(&cluster, &faults[SICK]).await;
+    assert_sheds(&cluster, "stored data can't be read").await;
+}
+
+/// The sick member sheds no clients here, because the other one alone is no quorum.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_can_not_read_its_files_hands_over() {
+    let (mut cluster, faults) = with_faults().await;
+    cluster.make_leader(SICK).await;
+    cluster.kill(1);
+    fail_a_read(&cluster, &faults[SICK]).await;
+    let has_moved = || async { cluster.leader().await.filter(|nth| *nth != SICK) };
+    wait::until_async("another leader", LIMIT, has_moved).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_are_renewed_although_a_new_leader_can_not_load_them() {
+    let (cluster, faults) = with_faults().await;
+    let mut client = cluster.client(SICK);
+    // Enough for blocks that no other read brings into the cache.
+    let grants = (1..=2000).map(|id| {
+        let mut lease = client.lease.clone();
+        async move {
+            lease
+                .lease_grant(pb::LeaseGrantRequest { id, ttl: 600 })
+                .await
+        }
+    });
+    let grants = futures_util::stream::iter(grants).buffer_unordered(100);
+    grants.try_collect::<Vec<_>>().await.expect("all is well");
+    let flushed = client.maintenance.defragment(pb::DefragmentRequest {});
+    flushed.await.expect("all is well");
+    faults[SICK].arm(Fault::Read(libc::EIO), ".sst");
+    let target_id = cluster.id(SICK).await;
+    wait::until_async("the leases fail to load", LIMIT, || async {
+        let mut leader = cluster.client(cluster.leader().await?).maintenance;
+        let _ = leader
+            .move_leader(pb::MoveLeaderRequest { target_id })
+            .await;
+        let log = cluster.member(SICK).log_text();
+        log.contains("cannot read stored data").then_some(())
+    })
+    .await;
+    let renewed = wait::until_async("a keep-alive", LIMIT, || async {
+        let request = futures_util::stream::iter([pb::LeaseKeepAliveRequest { id: 1 }]);
+        let answers = cluster.client(LEADER).lease.lease_keep_alive(request).await;
+        answers.ok()?.into_inner().message().await.ok()?
+    });
+    assert_eq!(renewed.await.ttl, 600);
+}
+
+async fn fail_a_read(cluster: &Cluster, faults: &Faults) {
+    put(cluster, SICK, 0, 1 << 20).await.expect("all is well");
     let mut client = cluster.client(SICK);
     let flushed = client
         .maintenance
         .defragment(pb::DefragmentRequest {})
         .await;
     flushed.expect("all is well");
-    faults[SICK].arm(Fault::Read(libc::EIO), ".blob");
+    faults.arm(Fault::Read(libc::EIO), ".blob");
     let read = client
         .kv
         .range(pb::RangeRequest {
@@ -108,7 +161,6 @@ async fn a_follower_that_can_not_read_its_files_sheds_its_clients() {
         read.map(drop).expect_err("the value is in a file").code(),
         Code::Internal
     );
-    assert_sheds(&cluster, "stored data can't be read").await;
 }
 
 /// The puts fill several segments of the log, and cause flushes and purges.

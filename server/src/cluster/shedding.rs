@@ -3,15 +3,19 @@
 //! etcd exits when its disk fails, and so loses its clients. This member keeps running, so it has to
 //! shed them. It does so only while the other voters have a quorum that is better off. Otherwise the
 //! clients would have nowhere to go, and couldn't delete keys on a full cluster.
+//!
+//! A leader that can't read its data also transfers leadership. It may be unable to load the leases
+//! or to send a snapshot, and no other member can do that in its place.
 
 use super::Prober;
 use crate::{
     error::last_storage_fault,
     member::{Member, Unfit},
 };
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use std::{future::ready, sync::Arc, time::Duration};
-use sternpost_proto::internal::ProbeResponse;
+use sternpost_proto::internal::{ProbeResponse, duties_client::DutiesClient};
+use sternpost_raft::peer::MemberConnection;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time between checks of this member's own state.
@@ -47,7 +51,25 @@ pub async fn run(prober: Arc<Prober>) {
             _ => (lag.is_behind(&prober, reason.is_some()).await).then_some(Unfit::Behind),
         };
         member.shedding.set(reason);
+        if trouble == Some(Unfit::Unreadable) && member.leadership.leading_term().is_some() {
+            hand_over(&prober).await;
+        }
         sleep(CHECK_INTERVAL + trouble.or(reason).map_or(Duration::ZERO, |_| ASK_PAUSE)).await;
+    }
+}
+
+/// Transfers leadership to a member that can serve, if there is one.
+async fn hand_over(prober: &Prober) {
+    let member = &prober.member;
+    let asked = prober.others().into_iter().map(|(id, client)| async move {
+        let answer = timeout(member.config.election_timeout, prober.state_of(id, client)).await;
+        (answer.ok()??.room_bytes > 0).then_some(id)
+    });
+    let fit: Vec<u64> = join_all(asked).await.into_iter().flatten().collect();
+    if !fit.is_empty()
+        && let Err(error) = member.node.hand_over(&fit).await
+    {
+        tracing::warn!(%error, "leadership transfer failed; this member leads with unreadable data");
     }
 }
 
@@ -110,6 +132,21 @@ impl Prober {
         quorum.await.is_some()
     }
 
+    async fn state_of(
+        &self,
+        id: u64,
+        mut client: DutiesClient<MemberConnection>,
+    ) -> Option<ProbeResponse> {
+        match self.member.etcd_member(id) {
+            // etcd exits when it has no room.
+            Some(_) => Some(ProbeResponse {
+                room_bytes: u64::MAX,
+                ..Default::default()
+            }),
+            None => self.ask(id, &mut client, None).await,
+        }
+    }
+
     /// Probes the other voters. Returns the first answers that meet a condition, if they are a quorum.
     async fn other_quorum(
         &self,
@@ -125,17 +162,8 @@ impl Prober {
             return None;
         }
         let asked = FuturesUnordered::new();
-        for (id, mut client) in others {
-            asked.push(async move {
-                match self.member.etcd_member(id) {
-                    // etcd exits when it has no room.
-                    Some(_) => Some(ProbeResponse {
-                        room_bytes: u64::MAX,
-                        ..Default::default()
-                    }),
-                    None => self.ask(id, &mut client, None).await,
-                }
-            });
+        for (id, client) in others {
+            asked.push(self.state_of(id, client));
         }
         let answers = asked.filter_map(|answer| ready(answer.filter(&condition)));
         let limit = self.member.config.request_timeout() / 2;

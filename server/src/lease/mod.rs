@@ -231,6 +231,7 @@ impl CountdownTask {
         let index = applied_index(&view);
         // If the read fails, the error has already been logged, and the next tick tries again. Until
         // then no lease expires, and renewals wait instead of failing with "lease not found".
+        // `cluster::shedding` transfers leadership meanwhile.
         let Some(leases) = read_leases(&self.leases, view).await else {
             return;
         };
@@ -283,11 +284,13 @@ impl CountdownTask {
     async fn catch_up(&mut self) {
         let view = self.leases.member.node.reads().view();
         let index = applied_index(&view);
-        if self.term.is_some()
-            && let Some(known) = read_leases(&self.leases, view).await
-        {
+        if self.term.is_some() {
             let leases = &self.leases;
-            leases.countdown.reconcile(&known, 0, leases.now_us());
+            match read_leases(leases, view).await {
+                Some(known) => leases.countdown.reconcile(&known, 0, leases.now_us()),
+                // The countdown may lack leases, and would report them as expired.
+                None => leases.unload(),
+            }
         }
         self.leases.follow_to(index);
     }
