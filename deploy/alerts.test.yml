@@ -38,6 +38,15 @@ tests:
       - *quiet
       - <<: *firing
         exp_samples: [{labels: '{alertname="MemberDown"}', value: 1}]
+  - name: a standby falls behind
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'sternpost_learner_lag_seconds{job="etcd",instance="a",To="b"}', values: 2x60 2+60x120}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        exp_samples: [{labels: '{alertname="LearnerLags"}', value: 1}]
   - name: one of three members stops
     interval: 1m
     input_series:
@@ -57,6 +66,7 @@ tests:
       - {series: 'up{job="etcd",instance="b"}', values: 1x180}
       - {series: 'up{job="etcd",instance="c"}', values: 1x60 stale}
       - {series: 'etcd_server_has_leader{job="etcd",instance="a"}', values: 1x180}
+      - &sternpost {series: 'sternpost_member_stuck{job="etcd",instance="a"}', values: 0x180}
       - {series: 'etcd_network_active_peers{job="etcd",instance="a",Remote="b"}', values: 1x180}
       - {series: 'etcd_network_active_peers{job="etcd",instance="a",Remote="c"}', values: 1x60 0x120}
     promql_expr_test:
@@ -65,15 +75,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="MemberUnreachable"}', value: 1}
           - {labels: '{alertname="NoMemberToSpare"}', value: 1}
-  - name: the link between two followers fails
+  - name: the link between two followers fails, and the etcd b still reports the removed d
     interval: 1m
     input_series:
       - *up
       - {series: 'etcd_server_has_leader{job="etcd",instance="a"}', values: 1x180}
+      - *sternpost
       - {series: 'etcd_network_active_peers{job="etcd",instance="a",Remote="b"}', values: 1x180}
       - {series: 'etcd_network_active_peers{job="etcd",instance="a",Remote="c"}', values: 1x60 0x120}
       - {series: 'etcd_network_active_peers{job="etcd",instance="b",Remote="a"}', values: 1x180}
       - {series: 'etcd_network_active_peers{job="etcd",instance="b",Remote="c"}', values: 1x180}
+      - {series: 'etcd_network_active_peers{job="etcd",instance="b",Remote="d"}', values: 0x180}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="b"}', values: 1x180}
     promql_expr_test:
       - *quiet
       - <<: *firing
@@ -83,6 +96,7 @@ tests:
     input_series:
       - *up
       - {series: 'etcd_server_has_leader{job="etcd",instance="a"}', values: 1x60 0x120}
+      - *sternpost
       - {series: 'etcd_network_active_peers{job="etcd",instance="a",Remote="b"}', values: 1x60 0x120}
     promql_expr_test:
       - *quiet
@@ -200,6 +214,19 @@ tests:
     promql_expr_test:
       - *quiet
       - <<: *firing
+        exp_samples: [{labels: '{alertname="BackupsMissing"}', value: 1}]
+  - name: backups wait in mixed mode for more than a day
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd",instance="a"}', values: 1x1500}
+      - {series: 'sternpost_mixed_mode{job="etcd",instance="a"}', values: 1x1500}
+      - {series: 'sternpost_backup_configured{job="etcd",instance="a"}', values: 1x1500}
+      - {series: 'sternpost_backup_active{job="etcd",instance="a"}', values: 0x1500}
+      - {series: 'sternpost_backup_last_success_timestamp_seconds{job="etcd",instance="a"}', values: 0x1500}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        eval_time: 25h
         exp_samples: [{labels: '{alertname="BackupsMissing"}', value: 1}]
   - name: the archive falls behind
     interval: 1m

@@ -24,10 +24,12 @@ groups:
           description: The cluster works while more than half of all members run. Restart this one, or replace it.
           runbook_url: docs/operating/runbook.md#memberdown
       # A pod that is deleted has no series `up`, so only its peers report it. A member without a
-      # leader may be cut off itself, so its reports don't count.
+      # leader may be cut off itself, so its reports don't count. Nor do those of an etcd, which keeps
+      # reporting removed members: only Sternpost has `sternpost_member_stuck`.
       - alert: MemberUnreachable
         expr: >-
           min by (job, Remote) (etcd_network_active_peers{job="etcd"}
+          and on (job, instance) sternpost_member_stuck{job="etcd"}
           and on (job, instance) etcd_server_has_leader{job="etcd"} == 1) == 0
         for: 5m
         labels: {severity: warning}
@@ -35,6 +37,14 @@ groups:
           summary: Member {{ $labels.Remote }} doesn't answer its peers.
           description: Start it, or check the network and its peer certificate. Don't restart any other member until it is back.
           runbook_url: docs/operating/runbook.md#memberunreachable
+      - alert: LearnerLags
+        expr: max by (job, To) (sternpost_learner_lag_seconds{job="etcd"}) > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Learner {{ $labels.To }} is {{ $value }} seconds behind.
+          description: If it is a standby, its promotion would lose the writes of that time. Check its link and its disk.
+          runbook_url: docs/operating/runbook.md#learnerlags
       - alert: MemberRestartsOften
         expr: changes(process_start_time_seconds{job="etcd"}[30m]) > 3
         labels: {severity: warning}
@@ -48,8 +58,10 @@ groups:
           (sum by (job) (up{job="etcd"}) <= floor(count by (job) (up{job="etcd"}) / 2) + 1
           and count by (job) (up{job="etcd"}) > 2)
           or (max by (job) (sum by (job, instance) (etcd_network_active_peers{job="etcd"})) + 1
-          <= floor((max by (job) (count by (job, instance) (etcd_network_active_peers{job="etcd"})) + 1) / 2) + 1
-          and max by (job) (count by (job, instance) (etcd_network_active_peers{job="etcd"})) > 1)
+          <= floor((max by (job) (count by (job, instance) (etcd_network_active_peers{job="etcd"}
+          and on (job, instance) sternpost_member_stuck{job="etcd"})) + 1) / 2) + 1
+          and max by (job) (count by (job, instance) (etcd_network_active_peers{job="etcd"}
+          and on (job, instance) sternpost_member_stuck{job="etcd"})) > 1)
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -148,10 +160,13 @@ groups:
           summary: Backups have failed for ten minutes.
           description: The log of the member where this metric is not 0 names the error. Clients are not affected.
           runbook_url: docs/operating/runbook.md#backupsfail
+      # Backups wait in mixed mode. That counts only once it has lasted for a day.
       - alert: BackupsMissing
         expr: >-
           max by (job) (sternpost_backup_configured{job="etcd"}) > 0
           and max by (job) (sternpost_backup_active{job="etcd"} * sternpost_backup_last_success_timestamp_seconds{job="etcd"}) == 0
+          unless (max by (job) (sternpost_mixed_mode{job="etcd"}) == 1
+          unless max by (job) (sternpost_mixed_mode{job="etcd"} offset 1d) == 1)
         for: 30m
         labels: {severity: warning}
         annotations:

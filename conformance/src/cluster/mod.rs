@@ -21,6 +21,7 @@ mod membership;
 mod mixed;
 pub mod older;
 mod operator;
+mod standby;
 pub mod state;
 pub mod steady;
 mod switchover;

@@ -12,7 +12,7 @@ fn values(set: &StatefulSet, more: &str) -> String {
         .find(|it| it.starts_with("age1"))
         .expect("a public key");
     format!(
-        "auth.rbac.create=false,backup.url=/backups,backup.archiveInterval=100ms,\
+        "auth.rbac.create=false,backup.url=/backups,backup.compress=true,backup.archiveInterval=100ms,\
          backup.recipients[0]={recipient},restore.identitySecret=age,\
          extraVolumes[0].name=backups,extraVolumes[0].persistentVolumeClaim.claimName=backups,\
          extraVolumeMounts[0].name=backups,extraVolumeMounts[0].mountPath=/backups,{more}"
@@ -60,7 +60,7 @@ fn assert_revision(set: &mut StatefulSet, revision: i64) {
 fn a_release_with_backups_waits_or_restores() {
     StatefulSet::run_all([NAME, "your-etcd"], |[mut set, mut other]| {
         fill(&mut set);
-        let same_location = ["--set", &values(&other, "restore.ifBackupsExist=restore")];
+        let same_location = ["--set", &values(&other, "restore.ifBackupsExist=wait")];
         other.apply(
             Manifests::render_release("your", &chart_dir(), &same_location)
                 .expect("the chart renders"),

@@ -8,6 +8,8 @@ mod clients;
 mod kubernetes;
 mod kubernetes_upgrade;
 mod mixed;
+mod patroni;
 mod pprof;
 mod replacement;
+mod standby;
 mod storageos;

@@ -8,6 +8,7 @@ mod disk;
 mod environment;
 mod failpoints;
 mod full_log;
+mod guards;
 mod leader_priority;
 mod leases;
 mod older_copy;

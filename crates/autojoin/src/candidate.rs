@@ -138,7 +138,7 @@ fn wait_reason(own: &PeerStatus, survey: &Survey) -> &'static str {
     let mut members = leader.members.iter().filter_map(|it| it.node.as_ref());
     match members.find(|member| member.name == own.name) {
         Some(member) if survey.answers.contains_key(&member.id) => {
-            "a running member has the same --name"
+            "a running member has the same --name: stop it, or give this process another --name"
         }
         Some(_) => {
             "a member with this name has lost its data; with --sternpost-replace-lost-members the leader replaces such members one at a time; otherwise use `etcdctl member remove`"

@@ -58,14 +58,15 @@ impl Election {
         }
         if let Some(error) = survey.errors.first() {
             return Err(format!(
-                "a new cluster needs an answer from every address: {error}"
+                "a new cluster needs an answer from every address: {error}; start that member, or correct --sternpost-join"
             ));
         }
         let reached = survey.answers.values().filter(|it| it.reached_at.is_some());
         let names: BTreeSet<&str> = reached.map(|it| it.status.name.as_str()).collect();
         if (names.len() as u64) < size {
             return Err(format!(
-                "a new cluster needs {size} members with different names; these answer at their advertised peer URLs: {names:?}"
+                "a new cluster needs {size} members with different names; these answer at their advertised peer URLs: {names:?}; \
+                 start more, or lower --sternpost-cluster-size"
             ));
         }
         if !own.wants_restore

@@ -23,6 +23,8 @@ families! {
         sent_failures: counters("etcd_network_peer_sent_failures_total", &["To"]);
         /// Round-trip time of a probe to a member, on a connection used only for probes.
         round_trip: histograms("etcd_network_peer_round_trip_time_seconds", &["To"], Buckets::Doubling(0.0001, 16));
+        /// How long ago a learner last had all of this voter's writes. It keeps growing while the learner is unreachable.
+        learner_lag: gauges("sternpost_learner_lag_seconds", &["To"]);
         /// Snapshots that are being sent to a member.
         snapshots_sending: gauges("etcd_network_snapshot_send_inflights_total", &["To"]);
         /// Snapshots that a member has received and installed.

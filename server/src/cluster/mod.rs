@@ -4,7 +4,7 @@
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
 //!   `names` resolves their names, and `announce` tells them this member's address.
 //! - `probe` checks periodically which members answer. `consistency` compares their data.
-//!   `takeover_check` has it compare the data that came from etcd.
+//!   `takeover_check` has it compare the data that came from etcd. `lag` times their delay.
 //! - `change` implements membership changes, and `promote` promotes learners automatically.
 //! - `shedding` sends clients to the other members while this one can't serve them.
 //! - `backup_duty` decides which member takes the cluster's backups.
@@ -21,6 +21,7 @@ mod consistency;
 mod dial;
 mod feature_level;
 mod follow;
+mod lag;
 mod leader;
 mod mixed;
 mod names;

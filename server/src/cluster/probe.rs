@@ -11,6 +11,7 @@
 use super::{
     announce,
     backup_duty::{BackupDuty, BackupStatus},
+    lag::Lag,
     leader::LeaderLink,
 };
 use crate::member::Member;
@@ -83,6 +84,7 @@ struct Link {
     client: DutiesClient<MemberConnection>,
     /// Whether it was logged that the peer is not a Sternpost member.
     is_reported: bool,
+    lag: Lag,
 }
 
 /// Probes the other members.
@@ -275,12 +277,24 @@ impl Prober {
                         urls,
                         client,
                         is_reported: false,
+                        lag: Lag::new(Instant::now()),
                     },
                 );
             }
         }
         let clients = links.iter().map(|(id, link)| (*id, link.client.clone()));
         clients.collect()
+    }
+
+    /// The lag of each learner behind this member. Empty on a learner.
+    pub fn learner_lags(&self) -> Vec<(u64, Duration)> {
+        if self.member.role.is_learner() {
+            return Vec::new();
+        }
+        let (view, links) = (self.member.node.reads().view(), self.links.lock());
+        let learners = view.members().iter().filter(|(_, it)| it.is_learner);
+        let lags = learners.filter_map(|(id, _)| Some((id.0, links.get(&id.0)?.lag.duration())));
+        lags.collect()
     }
 
     fn note_error(&self, id: u64, error: &PeerError) {
@@ -318,6 +332,10 @@ impl Prober {
         let answered = timeout(PROBE_TIMEOUT, probing).await;
         let answer = answered.iter().flatten().flatten().next();
         self.states.record(id, answer, begun.elapsed(), applied);
+        if let Some(link) = self.links.lock().get_mut(&id) {
+            link.lag
+                .record(begun, applied, answer.map(|it| it.applied_index));
+        }
         let active = answer.is_some();
         if let Some(answer) = answer {
             let backups = BackupStatus {

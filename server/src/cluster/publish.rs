@@ -13,15 +13,18 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use sternpost_config::version::CLUSTER_VERSION;
+use sternpost_config::{Config, Url, version::CLUSTER_VERSION};
 use sternpost_proto::internal::{
     MemberAttributes, MemberRecord, Timeline, command::Verb, timeline::Cause,
 };
+use sternpost_raft::MembershipChange;
 use sternpost_storage::{MemberId, StatePoint};
 use tokio_util::sync::CancellationToken;
 
 /// The pause after a failed attempt.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const NO_QUORUM: &str = "clients are served once a majority of the voters runs; if it is lost for good, stop all members \
+    and run `sternpost check DATA-DIR`";
 
 /// Publishes the name and client URLs, then signals success by cancelling `published`. Each attempt
 /// first reads the current state, so that a proposal that timed out but took effect is not
@@ -30,6 +33,7 @@ pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: Cancel
     while let Err(error) = try_publish(&reader, &proposer).await {
         tracing::warn!(
             error = error.text(),
+            advice = NO_QUORUM,
             "publishing this member failed; retrying"
         );
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -42,6 +46,7 @@ async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiErro
     let member = &reader.member;
     reader.read_index().await?;
     member.mode_decided().await;
+    replace_default_peer_url(member).await?;
     let view = member.node.reads().view();
     let own = MemberId(member.identity.member_id);
     let known = view
@@ -71,6 +76,30 @@ async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiErro
     Ok(())
 }
 
+/// Without `--initial-advertise-peer-urls`, `migrate` and `snapshot restore` list the only member at
+/// localhost, where no second member could reach it. Its first start corrects that.
+async fn replace_default_peer_url(member: &Member) -> Result<(), ApiError> {
+    let view = member.node.reads().view();
+    // A change of data that was taken over would lock etcd out.
+    let is_restored = view.is_new_cluster() && view.takeover_terms().is_none();
+    let default = sorted(&Config::default().initial_advertise_peer_urls);
+    let has_default = matches!(view.members(), [(_, only)] if only.peer_urls == default);
+    drop(view);
+    let peer_urls = sorted(&member.config.initial_advertise_peer_urls);
+    // Automatic membership updates the URLs itself.
+    if member.config.sternpost_join.is_empty() && is_restored && has_default && peer_urls != default
+    {
+        tracing::info!(
+            ?peer_urls,
+            "replacing the default peer URL of the restored member"
+        );
+        let id = member.identity.member_id;
+        let change = MembershipChange::Update { id, peer_urls };
+        member.node.change_membership(change).await?;
+    }
+    Ok(())
+}
+
 /// Begins a timeline that has left the current one after the state `shared`.
 pub async fn diverge(
     member: &Member,
@@ -92,20 +121,19 @@ pub async fn repeat(proposer: &Proposer, begins_etcd_rules: bool) -> Result<(), 
 }
 
 fn attributes(member: &Member, lineage: Vec<Timeline>) -> MemberAttributes {
-    let mut client_urls: Vec<String> = member
-        .config
-        .advertise_client_urls
-        .iter()
-        .map(ToString::to_string)
-        .collect();
-    client_urls.sort_unstable();
     MemberAttributes {
         member_id: member.identity.member_id,
         name: member.config.name.clone(),
-        client_urls,
+        client_urls: sorted(&member.config.advertise_client_urls),
         lineage,
         begins_etcd_rules: false,
     }
+}
+
+fn sorted(urls: &[Url]) -> Vec<String> {
+    let mut texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
+    texts.sort_unstable();
+    texts
 }
 
 fn matches(record: &MemberRecord, attributes: &MemberAttributes) -> bool {

@@ -121,10 +121,9 @@ fn update_gauges(services: &Services) {
     for (rule, used) in view.limits().quotas() {
         let percent = used.saturating_mul(100).checked_div(rule.limit);
         let labels = [&escape(&rule.prefix), kind_name(rule.kind())];
-        server
-            .prefix_quotas
-            .with_label_values(&labels)
-            .set(signed(percent.unwrap_or(100)));
+        // A warning and an enforced quota have the same labels.
+        let gauge = server.prefix_quotas.with_label_values(&labels);
+        gauge.set(gauge.get().max(signed(percent.unwrap_or(100))));
     }
     server.alarms.reset();
     for alarm in view.alarms() {
@@ -163,6 +162,12 @@ fn mirror_members(services: &Services) {
             let from = peers.received_bytes.with_label_values(&[&remote]);
             from.inc_by(received);
         }
+    }
+    let lags = &member.metrics.peers.learner_lag;
+    lags.reset();
+    for (id, lag) in services.prober.learner_lags() {
+        let learner = lags.with_label_values(&[&format!("{id:x}")]);
+        learner.set(lag.as_secs().cast_signed());
     }
     let active = &member.metrics.peers.active;
     active.reset();

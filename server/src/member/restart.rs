@@ -4,9 +4,7 @@
 
 use super::stop_signal;
 use std::{
-    env,
-    fs::{self, File},
-    io::{self, Write as _},
+    env, io,
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::Command,
@@ -14,35 +12,28 @@ use std::{
 use sternpost_autojoin::Restart;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap;
+use sternpost_storage::layout::Marker;
 
 /// An environment variable that overrides `--force-new-cluster` for one start, no matter how the
 /// flag was set.
 const FORCED: &str = "STERNPOST_RESTART_AS_NEW_CLUSTER";
-/// The file in `member` that requests a recovery with a raised revision, and contains the highest
-/// known revision. The recovery takes several steps, which a start after a crash must repeat.
-const RECOVER: &str = "recover";
 
-/// The highest known revision, if a recovery is requested and not finished.
+/// The highest known revision, if a recovery is requested and not finished. The recovery takes
+/// several steps, which a start after a crash must repeat.
 pub fn requested_recovery(member: &Path) -> io::Result<Option<i64>> {
-    match fs::read_to_string(member.join(RECOVER)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        text => text?.trim().parse().map(Some).map_err(io::Error::other),
-    }
+    let text = Marker::Recover.read(member)?;
+    text.map(|it| it.trim().parse().map_err(io::Error::other))
+        .transpose()
 }
 
 /// Records that the recovery is finished.
 pub fn end_recovery(member: &Path) -> io::Result<()> {
-    fs::remove_file(member.join(RECOVER))?;
-    File::open(member)?.sync_all()
+    Marker::Recover.remove(member)
 }
 
-fn request_recovery(member: &Path, known: i64) -> io::Result<()> {
-    let unfinished = member.join(RECOVER).with_extension("new");
-    let mut file = File::create(&unfinished)?;
-    writeln!(file, "{known}")?;
-    file.sync_all()?;
-    fs::rename(unfinished, member.join(RECOVER))?;
-    File::open(member)?.sync_all()
+/// Records that a recovery has begun.
+pub fn request_recovery(member: &Path, known: i64) -> io::Result<()> {
+    Marker::Recover.write(member, &format!("{known}\n"))
 }
 
 /// After a re-execution, applies the `--force-new-cluster` override from the environment.

@@ -7,7 +7,7 @@ use super::staged_restore::{self, StagedRestore};
 use crate::backup::own_hosts;
 use anyhow::{anyhow, bail};
 use std::time::{Duration, Instant};
-use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope};
+use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope, Timeline};
 use sternpost_config::{Config, IfBackupsExist};
 
 /// The pause after a failure. Each attempt may download a whole backup.
@@ -104,14 +104,20 @@ impl<'a> InitialData<'a> {
             )
         })?;
         let hosts = own_hosts(config);
+        let restores = config.sternpost_if_backups_exist == IfBackupsExist::Restore;
+        let current = catalog.current(&Scope::default()).into_iter();
+        let doubtful = current.filter(|it| restores || !is_of_a_release(it, &hosts));
+        let doubtful: Vec<u64> = doubtful.map(|it| it.id).collect();
         catalog.retain_hosts(&hosts);
         // An attempt that was given up before its first full backup must not block the next.
         if catalog.timelines.iter().any(|it| !it.is_unfinished()) {
             catalog.timelines.retain(|it| !it.is_unfinished());
         }
-        let restores = config.sternpost_if_backups_exist == IfBackupsExist::Restore;
         match catalog.current(&Scope::default())[..] {
-            [] => Ok(State::Empty),
+            [] if doubtful.is_empty() => Ok(State::Empty),
+            [] => Err(anyhow!(
+                "no member has data, but --sternpost-backup-url has backups from other addresses (timelines {doubtful:?}): {CHOICES}"
+            )),
             [only] if restores && only.was_taken_at(&hosts) == Some(true) => {
                 self.restore(&config.sternpost_backup_url, Some(only.id))
             }
@@ -129,4 +135,11 @@ impl<'a> InitialData<'a> {
         options.extend(timeline.map(|id| format!("timeline={id}")));
         StagedRestore::start(self.config, url, &options).map(State::Restoring)
     }
+}
+
+/// Whether both the backups and this process have the names of Kubernetes services. Those outlive
+/// machines, so other names mean another release. Other addresses may be those of a replacement.
+fn is_of_a_release(timeline: &Timeline, hosts: &[String]) -> bool {
+    let is_service = |host: &String| host.split('.').any(|label| label == "svc");
+    timeline.join_hosts().any(is_service) && hosts.iter().any(is_service)
 }

@@ -42,6 +42,7 @@ use sternpost_datadir::bootstrap::{self, DataDir};
 use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
+use sternpost_storage::layout;
 use sternpost_telemetry::traces;
 use sternpost_tls::Tls;
 use tokio::signal::unix::SignalKind;
@@ -96,7 +97,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
         report::fatal(&error);
         return 1;
     }
-    let member_dir = config.data_dir.join("member");
+    let member_dir = layout::member(&config.data_dir);
     match with_host(config).and_then(serve) {
         Ok(ExitReason::Signal(signal)) => stop_signal::exit_by(signal.as_raw_value()),
         Ok(ExitReason::Removed) => 0,
@@ -201,9 +202,11 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
     join.iter().try_for_each(|join| join.prepare(&dir))?;
-    if let Some(join) = &mut join {
-        let open = |config: &Config| peers.open(None, (config, &dir), &metrics, observer.clone());
-        join.is_recovered |= raise_revision::if_requested(&config, &dir, |it| Ok(open(it)?.0))?;
+    let open = |config: &Config| peers.open(None, (config, &dir), &metrics, observer.clone());
+    if raise_revision::if_requested(&config, &dir, |it| Ok(open(it)?.0))? {
+        // The member is the only one now, and has begun its timeline.
+        config.force_new_cluster = false;
+        join.iter_mut().for_each(|join| join.is_recovered = true);
     }
     let bootstrap = join.as_mut().and_then(|join| join.bootstrap.take());
     let opened = peers.open(bootstrap, (&config, &dir), &metrics, observer.clone());
@@ -382,15 +385,26 @@ async fn run_member(
         ExitReason::Restart(_) => {}
     }
     let leaving = supervisor.filter(|_| matches!(why, ExitReason::Signal(_)));
-    tokio::select! {
-        () = close(&services, transport, peers, leaving) => {}
-        // A second signal ends the process immediately. All acknowledged data is on disk.
-        _ = signals.next() => {}
-    }
+    let is_interrupted = tokio::select! {
+        () = close(&services, transport, peers, leaving) => false,
+        () = second_signal(&why, &mut signals) => true,
+    };
     if let Some(audit) = audit {
         audit.finish();
     }
+    if is_interrupted {
+        // The runtime would wait for threads that only `close` stops.
+        stop_signal::exit_now();
+    }
     Ok(why)
+}
+
+/// Waits until the process has received two signals in all. The first lets a shutdown finish.
+async fn second_signal(why: &ExitReason, signals: &mut Signals) {
+    if !matches!(why, ExitReason::Signal(_)) {
+        signals.next().await;
+    }
+    signals.next().await;
 }
 
 async fn stop_member(services: &Services) {
@@ -427,7 +441,7 @@ async fn close(
     if let Some(supervisor) = leaving
         && supervisor.leave().await
     {
-        match bootstrap::retire(&member.config.data_dir.join("member")) {
+        match bootstrap::retire(&layout::member(&member.config.data_dir)) {
             Ok(()) => tracing::info!("membership: left the cluster"),
             Err(error) => tracing::warn!(
                 %error,

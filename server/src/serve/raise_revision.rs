@@ -5,7 +5,7 @@
 //! all later ones start from a snapshot, so the change needs no log entry.
 
 use crate::{cluster, member::restart};
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use chrono::Utc;
 use std::time::Duration;
 use sternpost_backup::unused_revision;
@@ -18,7 +18,8 @@ use sternpost_storage::{Importer, StorageOptions};
 /// How often to check whether the log is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Executes a requested recovery, and returns whether there was one. `open` opens the node.
+/// Executes a recovery that `cluster recover` or `--sternpost-raise-revision` has requested, and
+/// returns whether there was one. `open` opens the node.
 pub fn if_requested(
     config: &Config,
     dir: &DataDir,
@@ -26,8 +27,17 @@ pub fn if_requested(
 ) -> anyhow::Result<bool> {
     let failed = |error: &dyn std::fmt::Display| anyhow!("can't recover the cluster: {error}");
     let requested = restart::requested_recovery(&dir.member);
-    let Some(known) = requested.map_err(|error| failed(&error))? else {
-        return Ok(false);
+    let known = match requested.map_err(|error| failed(&error))? {
+        Some(known) => known,
+        None if !(config.force_new_cluster && config.sternpost_raise_revision) => return Ok(false),
+        None if !dir.initialized => bail!(
+            "--sternpost-raise-revision: {} has no data; correct --data-dir, or run `sternpost snapshot restore`",
+            config.data_dir.display()
+        ),
+        None => {
+            restart::request_recovery(&dir.member, 0).map_err(|error| failed(&error))?;
+            0
+        }
     };
     let node = open(&Config {
         force_new_cluster: true,

@@ -209,7 +209,9 @@ pub fn signal(signal: SignalKind) {
 pub fn removed() {
     let error = "the member has been permanently removed from the cluster";
     tracing::warn!(error, "server error");
-    tracing::warn!("data-dir used by this member must be removed");
+    let advice = "to join again, move the data directory away and run `etcdctl member add`; keep it if the cluster was \
+        recovered without this member, since it may have newer writes";
+    tracing::warn!(advice, "data-dir used by this member must be removed");
 }
 
 /// Logs the message that marks the start or the end of a shutdown.

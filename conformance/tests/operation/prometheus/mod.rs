@@ -28,9 +28,10 @@ use sternpost_proto::etcdserverpb as pb;
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALARMS: &str = "etcd_debugging_server_alarms";
 /// Parts of the names of metrics that exist only with a feature, or after their first event.
-const ABSENT: [&str; 5] = [
+const ABSENT: [&str; 6] = [
     ALARMS,
     "_tls_",
+    "_learner_lag_",
     "_mixed_",
     "_prefix_quota_",
     "_snapshot_send_failures",

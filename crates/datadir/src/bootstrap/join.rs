@@ -19,6 +19,9 @@ use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 /// How long to wait for a response from a member in `--initial-cluster`, as in etcd.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(super) const ADVICE: &str = "this member has no data and can't join: check that its volume is mounted; for a new member, \
+    start the others, run `etcdctl member add`, and use the settings that it prints and the others' --max-learners";
+
 const NO_ANSWER: &str = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
 
 /// Fetches the member list from one of the members in `--initial-cluster`, and checks that the list
