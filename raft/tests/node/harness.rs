@@ -12,7 +12,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 use sternpost_proto::{
@@ -39,6 +39,8 @@ pub const CLUSTER: u64 = 7;
 #[derive(Clone, Default)]
 pub struct Links {
     cut: Arc<Mutex<HashSet<(u64, u64)>>>,
+    /// The tasks that wait on a cut link.
+    blocked: Arc<Mutex<Vec<Waker>>>,
     /// How long it takes to open a connection.
     pub dial_time: Arc<Mutex<Duration>>,
 }
@@ -59,6 +61,7 @@ impl Links {
 
     pub fn heal(&self) {
         self.cut.lock().clear();
+        self.blocked.lock().drain(..).for_each(Waker::wake);
     }
 }
 
@@ -95,9 +98,12 @@ struct LinkConnection {
 }
 
 impl LinkConnection {
-    fn is_cut(&self) -> bool {
+    fn is_cut(&self, cx: &Context<'_>) -> bool {
         let (from, to) = self.link;
-        self.links.is_cut((from, to)) || self.links.is_cut((to, from))
+        let mut blocked = self.links.blocked.lock();
+        let is_cut = self.links.is_cut((from, to)) || self.links.is_cut((to, from));
+        blocked.extend(is_cut.then(|| cx.waker().clone()));
+        is_cut
     }
 }
 
@@ -107,7 +113,7 @@ impl AsyncRead for LinkConnection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.is_cut() {
+        if self.is_cut(cx) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(cx, buf)
@@ -120,14 +126,14 @@ impl AsyncWrite for LinkConnection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_cut() {
+        if self.is_cut(cx) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.is_cut() {
+        if self.is_cut(cx) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_flush(cx)
