@@ -14,6 +14,7 @@ use sternpost_metrics::Metrics;
 use sternpost_process::{batching::WRITE_LOAD, logging};
 use sternpost_proto::internal::command::Verb;
 use sternpost_raft::{Observer, TransferDirection};
+use sternpost_storage::layout::{self, Marker};
 use sternpost_storage::{Applied, Entry, EntryPayload, StateChange};
 use sternpost_telemetry::traces;
 
@@ -41,7 +42,7 @@ impl NodeObserver {
             role: role.clone(),
             replaceable: config
                 .sternpost_replace_lost_members
-                .then(|| config.data_dir.join("member")),
+                .then(|| layout::member(&config.data_dir)),
         })
     }
 
@@ -50,7 +51,7 @@ impl NodeObserver {
     /// does nothing.
     pub fn replace_older_copy(&self) {
         if let Some(dir) = &self.replaceable
-            && sternpost_raft::is_older_copy(dir)
+            && Marker::OlderCopy.path(dir).exists()
         {
             let error = restart::exec(Restart::Rejoin, dir);
             tracing::error!(error, "membership: can't replace the stale copy");

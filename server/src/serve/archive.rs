@@ -8,16 +8,13 @@ use super::staged_restore::{self, StagedRestore};
 use crate::backup::{BackupPlan, list_catalog, own_hosts};
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::BoxFuture;
-use std::{
-    fs::{self, File},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{fs, time::Duration};
 use sternpost_autojoin::Archive;
 use sternpost_backup::{Catalog, Location, lineage};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
 use sternpost_raft::RaftNode;
+use sternpost_storage::layout;
 use tokio::sync::Mutex;
 
 /// How often to check whether the restore has finished.
@@ -60,11 +57,6 @@ impl MemberArchive {
         options.push(format!("raise-revision={}", !request.keeps_revision));
         StagedRestore::start(config, &config.sternpost_backup_url, &options)
     }
-}
-
-/// The directory of a restore that waits for its installation.
-pub fn recovered_dir(config: &Config) -> PathBuf {
-    config.data_dir.join("sternpost-recovered")
 }
 
 #[tonic::async_trait]
@@ -116,10 +108,9 @@ impl Archive for MemberArchive {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         confirm.await?;
-        let recovered = recovered_dir(&self.config);
+        let recovered = layout::recovered(&self.config.data_dir);
         staged_restore::discard(&recovered);
-        let kept = fs::rename(&restore.staging, recovered);
-        kept.and_then(|()| File::open(&self.config.data_dir)?.sync_all())
+        layout::rename(&restore.staging, &recovered)
             .map_err(|error| anyhow!("can't keep the restored data: {error}"))
     }
 }

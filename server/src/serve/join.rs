@@ -1,10 +1,7 @@
 //! Connects automatic membership (`--sternpost-join`) to the process lifecycle.
 
 use super::{
-    archive::{self, MemberArchive},
-    initial_data::InitialData,
-    signals::Signals,
-    sockets::Sockets,
+    archive::MemberArchive, initial_data::InitialData, signals::Signals, sockets::Sockets,
     staged_restore,
 };
 use crate::{
@@ -20,6 +17,7 @@ use sternpost_config::Config;
 use sternpost_datadir::bootstrap::{DataDir, VacantDir, prepare_mixed};
 use sternpost_metrics::Metrics;
 use sternpost_raft::{Bootstrap, Identity, RaftNode};
+use sternpost_storage::layout;
 use sternpost_tls::Tls;
 use tokio::{runtime::Handle, signal::unix::SignalKind};
 
@@ -64,7 +62,7 @@ impl AutoJoin {
             return Ok(ControlFlow::Continue(None));
         }
         let sockets = Sockets::bind(config, tls)?;
-        let recovered = archive::recovered_dir(config);
+        let recovered = layout::recovered(&config.data_dir);
         match VacantDir::open(config)? {
             Some(dir) if staged_restore::has_data(&recovered) => {
                 dir.clear(config)?;
@@ -97,7 +95,7 @@ impl AutoJoin {
         }
         staged_restore::discard(&recovered);
         drop(data);
-        staged_restore::discard(&staged_restore::staging_dir(config));
+        staged_restore::discard(&layout::staged_restore(&config.data_dir));
         Ok(ControlFlow::Continue(Some(join)))
     }
 

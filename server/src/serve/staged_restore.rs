@@ -10,9 +10,10 @@ use std::{
     process::{Child, Command, Stdio},
 };
 use sternpost_config::{Config, join_urls};
+use sternpost_storage::layout;
 
-/// The restored `member` directory, below the staging directory.
-const MEMBER: &str = "data/member";
+/// The restored data directory, below the staging directory.
+const DATA: &str = "data";
 /// The child's messages.
 const OUTPUT: &str = "output";
 
@@ -27,7 +28,7 @@ impl StagedRestore {
     /// revision is raised unless they decide about it.
     pub fn start(config: &Config, url: &str, options: &[String]) -> anyhow::Result<Self> {
         let failed = |error: io::Error| anyhow!("can't start the restore: {error}");
-        let staging = staging_dir(config);
+        let staging = layout::staged_restore(&config.data_dir);
         discard(&staging);
         fs::create_dir(&staging).map_err(failed)?;
         let s3 = [
@@ -40,7 +41,7 @@ impl StagedRestore {
         let child = Command::new("/proc/self/exe")
             .arg0("sternpost")
             .args(["snapshot", "restore", url, "--data-dir"])
-            .arg(staging.join("data"))
+            .arg(staging.join(DATA))
             .args(
                 member_options(config)
                     .iter()
@@ -83,11 +84,6 @@ impl Drop for StagedRestore {
     }
 }
 
-/// The directory of a running restore. Each start deletes it, so no operator may choose its name.
-pub fn staging_dir(config: &Config) -> PathBuf {
-    config.data_dir.join("sternpost-restoring")
-}
-
 /// Deletes what a restore has left. A failure costs only space.
 pub fn discard(staging: &Path) {
     let _ = fs::remove_dir_all(staging);
@@ -95,19 +91,17 @@ pub fn discard(staging: &Path) {
 
 /// Whether a directory has the data of a finished restore.
 pub fn has_data(staging: &Path) -> bool {
-    staging.join(MEMBER).exists()
+    layout::member(&staging.join(DATA)).exists()
 }
 
 /// Moves the data of a finished restore into the vacant data directory.
 pub fn install(config: &Config, staging: &Path) -> anyhow::Result<()> {
     let failed = |error: io::Error| anyhow!("can't install the restored data: {error}");
-    let member = config.data_dir.join("member");
+    let member = layout::member(&config.data_dir);
     if member.exists() {
         fs::rename(&member, staging.join("vacant")).map_err(failed)?;
     }
-    fs::rename(staging.join(MEMBER), member).map_err(failed)?;
-    let synced = File::open(&config.data_dir).and_then(|dir| dir.sync_all());
-    synced.map_err(failed)?;
+    layout::rename(&layout::member(&staging.join(DATA)), &member).map_err(failed)?;
     tracing::warn!(
         output = output(staging),
         "membership: restored the cluster from a backup"

@@ -4,7 +4,7 @@
 use crate::member::Member;
 use std::{fs, path::Path, time::Duration};
 use sternpost_process::logging::notify;
-use sternpost_raft::Stores;
+use sternpost_storage::layout;
 
 /// The interval of progress checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ struct Progress {
 
 /// Extends the service manager's timeout for as long as the start makes progress. Never returns.
 pub async fn report_progress(member: &Member) -> ! {
-    let incoming = Stores::new(member.config.data_dir.join("member/state")).incoming();
+    let incoming = layout::incoming(&layout::member(&member.config.data_dir));
     let progress = || Progress {
         applied: member.node.status().applied_index,
         received: bytes_in(&incoming),
