@@ -23,12 +23,17 @@ pub fn flags(
     notices: &mut Vec<ConfigMessage>,
 ) -> Result<(), ConfigMessage> {
     log_rotation(config).map_err(invalid_config)?;
-    if config.discovery_fallback == "proxy" {
-        return Err(invalid_config(
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
+    if config.logger == "capnslog" {
+        notices.push(ConfigMessage::new(
+            "--logger=capnslog is ignored: the log has zap's format",
         ));
     }
     let is_given = |name: &str| given.contains(name);
+    if config.sternpost_raise_revision && !config.force_new_cluster {
+        return Err(invalid_config(
+            "--sternpost-raise-revision needs --force-new-cluster: set both for one start, or neither",
+        ));
+    }
     if is_given("listen-client-urls")
         && !is_given("advertise-client-urls")
         && config.sternpost_join.is_empty()
@@ -90,8 +95,7 @@ pub fn values(config: &Config) -> Result<(), String> {
 
 fn logging(config: &Config) -> Result<(), String> {
     match config.logger.as_str() {
-        "zap" => {}
-        "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
+        "zap" | "capnslog" => {}
         other => {
             return Err(format!(
                 "--logger: unknown logger option {other:?}: only \"zap\" is supported"

@@ -312,7 +312,7 @@ flags! {
     discovery_user: String as Text = "" => Supported at "discovery-config.auth.username";
     /// Password for the discovery service.
     discovery_password: String as Text = "" => Supported at "discovery-config.auth.password";
-    /// Action if discovery fails: only "exit".
+    /// Action if discovery fails. The server always exits.
     discovery_fallback: String as Text = "exit" => Ignored at "";
     /// DNS domain whose SRV records list the members.
     discovery_srv: String as Text = "" => Supported;
@@ -492,6 +492,8 @@ flags! {
     sternpost_backup_keep_for: String as Text = "" => Supported;
     /// Between full backups, archive each change within this time; 0: no archive.
     sternpost_backup_archive_interval: Duration as GoDuration = "10s" => Supported;
+    /// Compress full backups with zstd. etcdutl reads them after `zstd -d`.
+    sternpost_backup_compress: bool as Bool = "false" => Supported;
     /// Encrypt backups for these age public keys (age1...).
     sternpost_backup_recipients: Vec<String> as List = "" => Supported;
     /// Maximum rate of uploads in bytes per second; 0: no limit.
@@ -506,6 +508,8 @@ flags! {
     Unsafe:
     /// Turn this member, with its data, into a new cluster of one member.
     force_new_cluster: bool as Bool = "false" => Supported;
+    /// With --force-new-cluster, continue at a revision that no client has seen, so that watchers and Kubernetes list again. Not in etcd.
+    sternpost_raise_revision: bool as Bool = "false" => Supported;
     /// Never sync to disk; a power failure then loses data.
     unsafe_no_fsync: bool as Bool = "false" => Supported;
 }
