@@ -95,6 +95,14 @@ impl Hosts {
         self.processes.remove(&nth);
     }
 
+    /// Stops a host's process with SIGTERM. Returns whether there was one.
+    pub fn stop(&mut self, nth: usize) -> bool {
+        self.processes
+            .remove(&nth)
+            .map(|mut it| it.stop())
+            .is_some()
+    }
+
     /// Kills a host's process, and empties its volume.
     pub fn wipe(&mut self, nth: usize) {
         self.kill(nth);
@@ -175,7 +183,8 @@ pub fn poll(what: &str, mut holds: impl FnMut() -> bool) {
     });
 }
 
-fn copy_dir(from: &str, to: &str) {
+/// Copies a directory, and keeps other files that are at the destination.
+pub fn copy_dir(from: &str, to: &str) {
     let copied = command::run(Path::new("cp"), &["-aT", "--sparse=always", from, to]);
     assert_eq!(copied.code, 0, "{}", copied.errors);
 }

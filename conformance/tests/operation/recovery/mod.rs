@@ -1,12 +1,17 @@
 //! Leads a cluster with automatic membership and backups through copied volumes, restores and
 //! recoveries. After each step it must have the expected keys, and so must the cache of a client
-//! that has watched throughout.
+//! that has watched throughout. A second series of seeds draws the `disasters`, after which an
+//! `operator` does only what `sternpost check` prints.
 //!
 //! `STERNPOST_RECOVERY_SEEDS` (default 2) seeds run from `STERNPOST_SEED` on, each with
 //! `STERNPOST_RECOVERY_STEPS` (default 3) steps.
 
 mod cache;
+mod directories;
+mod disasters;
 mod hosts;
+mod operator;
+mod site;
 mod steps;
 mod world;
 
@@ -31,6 +36,15 @@ const STEPS: [Step; 6] = [
 
 #[test]
 fn copies_restores_and_recoveries_keep_the_promise() {
+    each_seed(live);
+}
+
+#[test]
+fn the_commands_of_check_bring_back_every_surviving_write() {
+    each_seed(disasters::live);
+}
+
+fn each_seed(live: fn(u64)) {
     let first = number("STERNPOST_SEED", 1);
     let seeds: Vec<u64> = (first..first + number("STERNPOST_RECOVERY_SEEDS", 2)).collect();
     let mut failed = Vec::new();
