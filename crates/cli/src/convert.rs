@@ -12,7 +12,7 @@ use sternpost_datadir::snapshot::{self, File};
 Examples:
   {bin} snapshot convert backup.db --target-version 3.5 --output backup-3.5.db")]
 pub struct Convert {
-    /// Snapshot file
+    /// Snapshot file; may be compressed with gzip, zstd or zip
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
     /// Version of the etcd that will run on the copy: 3.5, 3.6 or 3.7

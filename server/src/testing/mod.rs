@@ -17,7 +17,7 @@ use sternpost_storage::testing::{fuzz, fuzz_import, fuzz_reads};
 type Target = fn(&[u8]);
 
 /// Each target with its corpus directory. The paths are relative to the root of the repository.
-const TARGETS: [(&str, Target); 19] = [
+const TARGETS: [(&str, Target); 20] = [
     ("crates/bolt/corpus/file", bolt::fuzz_file),
     ("storage/corpus/commands", fuzz::fuzz_commands),
     ("storage/corpus/rows", fuzz::fuzz_rows),
@@ -44,6 +44,10 @@ const TARGETS: [(&str, Target); 19] = [
     ("server/corpus/frames", rpc::fuzz::fuzz_frames),
     ("server/corpus/authority", transport::fuzz::fuzz_authority),
     ("server/corpus/requests", api::fuzz::fuzz_requests),
+    (
+        "crates/datadir/corpus/compression",
+        snapshot::fuzz::fuzz_compression,
+    ),
     (
         "crates/datadir/corpus/snapshot",
         snapshot::fuzz::fuzz_snapshot,

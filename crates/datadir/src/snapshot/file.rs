@@ -1,9 +1,10 @@
 //! Reads a snapshot file, or the database file of a stopped etcd member.
 
+use super::compression::expand;
 use crate::takeover::placeholder::is_placeholder;
 use anyhow::{anyhow, bail};
 use aws_lc_rs::digest;
-use std::{fs, io::Read as _, path::Path};
+use std::{fs, os::unix::fs::FileExt as _, path::Path};
 use sternpost_bolt::{Reader, Value};
 
 /// The length of the SHA-256 at the end of a snapshot. The database itself is a whole number of
@@ -16,6 +17,8 @@ const READ_BYTES: usize = 1 << 20;
 /// An open file. All error messages contain its path.
 pub struct File {
     name: String,
+    /// The content, which has no path if it was compressed.
+    content: fs::File,
     /// The length without the digest.
     bytes: u64,
     has_digest: bool,
@@ -26,7 +29,8 @@ pub struct File {
 type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> anyhow::Result<()> + 'v;
 
 impl File {
-    /// Opens a file and reads its first pages.
+    /// Opens a file and reads its first pages. A compressed file is expanded first, which may fail
+    /// with [`super::NoSpace`].
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let name = path.display().to_string();
         let file_error = |error: &dyn std::fmt::Display| anyhow!("{name}: {error}");
@@ -37,9 +41,16 @@ impl File {
         }
         if is_placeholder(path) {
             return Err(file_error(
-                &"a placeholder without data, from the directory of a Sternpost member: make backups with `etcdctl snapshot save`",
+                &"a placeholder without data, from the directory of a Sternpost member: restore from its whole data directory, and make backups with `etcdctl snapshot save`",
             ));
         }
+        let content = expand(file).map_err(|error| {
+            // Unlike a new error, a context keeps the type of the cause.
+            let text = file_error(&error);
+            error.context(text)
+        })?;
+        let found = content.metadata().map_err(|error| file_error(&error))?;
+        let file = content.try_clone().map_err(|error| file_error(&error))?;
         let has_digest = found.len() % SECTOR_BYTES == DIGEST_BYTES;
         let bytes = match has_digest {
             true => found.len() - DIGEST_BYTES,
@@ -47,11 +58,12 @@ impl File {
         };
         let reader = Reader::open(file, bytes).map_err(|error| {
             // If the first pages are damaged, the digest names the cause.
-            let damage = has_digest.then(|| check_digest(&name, bytes).err());
+            let damage = has_digest.then(|| check_digest(&name, &content, bytes).err());
             damage.flatten().unwrap_or_else(|| file_error(&error))
         })?;
         Ok(Self {
             name,
+            content,
             bytes,
             has_digest,
             reader,
@@ -71,7 +83,7 @@ impl File {
                 self.name
             );
         }
-        check_digest(&self.name, self.bytes)
+        check_digest(&self.name, &self.content, self.bytes)
     }
 
     /// The names of all buckets.
@@ -126,8 +138,8 @@ impl File {
 
 /// Verifies the SHA-256 that follows the first `bytes` bytes of a file. The error begins as
 /// etcdutl's does, because scripts look for that text.
-fn check_digest(name: &str, bytes: u64) -> anyhow::Result<()> {
-    let (expected, found) = digests(name, bytes).map_err(|error| anyhow!("{name}: {error}"))?;
+fn check_digest(name: &str, file: &fs::File, bytes: u64) -> anyhow::Result<()> {
+    let (expected, found) = digests(file, bytes).map_err(|error| anyhow!("{name}: {error}"))?;
     match expected == found.as_ref() {
         true => Ok(()),
         false => Err(anyhow!(
@@ -138,20 +150,16 @@ fn check_digest(name: &str, bytes: u64) -> anyhow::Result<()> {
     }
 }
 
-fn digests(name: &str, bytes: u64) -> std::io::Result<(Vec<u8>, digest::Digest)> {
-    let mut file = fs::File::open(name)?;
-    let mut data = (&mut file).take(bytes);
+fn digests(file: &fs::File, bytes: u64) -> std::io::Result<(Vec<u8>, digest::Digest)> {
     let mut digest = digest::Context::new(&digest::SHA256);
     let mut buffer = vec![0; READ_BYTES];
-    loop {
-        let read = data.read(&mut buffer)?;
-        if read == 0 {
-            break;
-        }
-        digest.update(&buffer[..read]);
+    for at in (0..bytes).step_by(READ_BYTES) {
+        let part = &mut buffer[..(bytes - at).min(READ_BYTES as u64) as usize];
+        file.read_exact_at(part, at)?;
+        digest.update(part);
     }
-    let mut expected = Vec::new();
-    file.take(DIGEST_BYTES).read_to_end(&mut expected)?;
+    let mut expected = vec![0; DIGEST_BYTES as usize];
+    file.read_exact_at(&mut expected, bytes)?;
     Ok((expected, digest.finish()))
 }
 

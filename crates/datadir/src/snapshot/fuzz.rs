@@ -1,7 +1,7 @@
-//! Fuzz target: arbitrary rows as an etcd snapshot.
+//! Fuzz targets: arbitrary rows as an etcd snapshot, and arbitrary bytes as a compressed one.
 
-use super::{Compactions, File, hash_kv, import, status};
-use std::{collections::BTreeMap, fs};
+use super::{Compactions, File, compression::expand_up_to, hash_kv, import, status};
+use std::{collections::BTreeMap, fs, os::unix::fs::FileExt as _};
 use sternpost_bolt::Writer;
 use sternpost_storage::{Importer, StorageOptions};
 use tempfile::TempDir;
@@ -54,6 +54,16 @@ pub fn fuzz_snapshot(data: &[u8]) {
             fs::remove_dir_all(&store).expect("the store was just created");
         }
     });
+}
+
+/// Expands the input as a compressed file. That may fail, but must stay within the limit.
+pub fn fuzz_compression(data: &[u8]) {
+    let bytes_max = data.len() as u64 + 4096;
+    let file = tempfile::tempfile().expect("the temporary directory is writable");
+    file.write_all_at(data, 0).expect("the file is ours");
+    if let Ok(expanded) = expand_up_to(file, bytes_max) {
+        assert!(expanded.metadata().expect("the file is open").len() <= bytes_max);
+    }
 }
 
 fn written(rows: &BTreeMap<&str, BTreeMap<&[u8], &[u8]>>) -> Vec<u8> {

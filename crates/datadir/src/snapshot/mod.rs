@@ -4,6 +4,7 @@
 //! file, or the database of an etcd member, into a store that is not served yet. [`convert()`]
 //! copies a snapshot for an older etcd.
 
+mod compression;
 mod convert;
 mod export;
 mod file;
@@ -17,6 +18,7 @@ mod row;
 mod schema;
 mod status;
 
+pub use compression::NoSpace;
 pub use convert::convert;
 pub use export::{Export, Piece};
 pub use file::File;
