@@ -88,6 +88,8 @@ backup:
   schedule: ""
   retention: ""
   archiveInterval: ""
+  # Compress full backups with zstd.
+  compress: false
   # Public keys of age.
   recipients: []
   # A secret with variables such as AWS_ACCESS_KEY_ID.

@@ -190,6 +190,22 @@ fn a_ca_expires_and_is_renewed() {
 }
 
 #[test]
+fn a_backup_volume_goes_missing() {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let url = dir.path().join("volume");
+    fs::create_dir(&url).expect("the name is new");
+    fs::write(url.join(".sternpost-local"), "").expect("the directory is ours");
+    let target = server(&format!("--sternpost-backup-url={}", url.display())).start();
+    wait::until("a backup", LIMIT, || {
+        target.log_text().find("saved a backup")
+    });
+    assert!(!target.log_text().contains("own disk"));
+    fs::rename(&url, dir.path().join("unmounted")).expect("the directory is ours");
+    finds("backup-location", &at(&target));
+    assert_eq!(target.log_text().matches("own disk").count(), 1);
+}
+
+#[test]
 fn backups_fail() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let url = dir.path().join("backups");

@@ -23,7 +23,7 @@ impl Catalog {
         let fulls = [&mut found.complete, &mut found.lost];
         let fulls = fulls
             .into_iter()
-            .flat_map(|all| all.extract_if(.., |it| !it.name.is_legacy()));
+            .flat_map(|all| all.extract_if(.., |it| it.name.restore_point().is_some()));
         let described = stream::iter(fulls).map(async |backup| {
             let description = repository.describe(&backup).await?;
             match description.as_ref().map(|it| it.format) {
@@ -52,10 +52,13 @@ impl Catalog {
         }
     }
 
-    fn new(fulls: Vec<(Backup, Option<Description>)>, rest: Listing) -> Self {
+    fn new(fulls: Vec<(Backup, Option<Description>)>, mut rest: Listing) -> Self {
         let mut catalog = Self::default();
-        for file in rest.complete {
-            catalog.timeline_of(&file).legacy.complete.push(file);
+        let old = rest
+            .increments
+            .extract_if(.., |it| it.name.restore_point().is_none());
+        for file in rest.complete.into_iter().chain(old) {
+            catalog.timeline_of(&file).legacy.add(file);
         }
         for (backup, description) in fulls {
             let timeline = catalog.timeline_of(&backup);
@@ -72,7 +75,7 @@ impl Catalog {
                     timeline.supersedes = Some(description.supersedes.clone());
                 }
             }
-            // Encryption makes the file a little longer than the snapshot.
+            // Encryption makes the file a little longer than its metadata says.
             match description.filter(|it| backup.bytes >= it.bytes) {
                 Some(description) => timeline.fulls.push(Full {
                     backup,
@@ -83,10 +86,9 @@ impl Catalog {
         }
         for file in rest.increments {
             let timeline = catalog.timeline_of(&file);
-            match file.name {
-                name if name.is_legacy() => timeline.legacy.increments.push(file),
-                name if name.bytes == file.bytes => timeline.increments.push(file),
-                _ => timeline.damaged.push(file),
+            match file.name.bytes == file.bytes {
+                true => timeline.increments.push(file),
+                false => timeline.damaged.push(file),
             }
         }
         for file in rest.incomplete.into_iter().chain(rest.lost) {
@@ -134,7 +136,7 @@ impl Catalog {
             it.is_unfinished() || lineage.iter().any(|own| it.descends_from(own.timeline))
         };
         let related = self.timelines.iter().filter(is_related);
-        let names = related.flat_map(|it| it.names().chain(it.legacy_names()));
+        let names = related.flat_map(Timeline::all_names);
         names.map(|it| it.revision).max().unwrap_or(0)
     }
 

@@ -23,7 +23,7 @@ pub struct Description {
     pub compact_revision: i64,
     /// The HashKV at the newest revision.
     pub hash: u32,
-    /// The size of the snapshot.
+    /// The size of the file after its compression and before its encryption.
     pub bytes: u64,
     /// In format 1, the ID of the increments that follow this backup, if a server took it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

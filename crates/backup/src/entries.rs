@@ -1,6 +1,6 @@
 //! An increment of format 2 as a checked sequence of log entries.
 
-use crate::Name;
+use crate::{Change, Name};
 use anyhow::{anyhow, bail};
 use sternpost_proto::internal::{ArchivedRow, EntryChanges, EntryTime, Increment};
 use sternpost_storage::StatePoint;
@@ -92,22 +92,18 @@ impl Entries {
         self.times[self.times.partition_point(|it| it.index < self.end().index)].unix_millis
     }
 
-    /// The rows of etcd's bucket `key`.
-    #[must_use]
-    pub fn rows(&self) -> &[ArchivedRow] {
-        &self.rows
-    }
-
-    /// The other changes, each with the number of rows that precede it.
-    pub(crate) fn changes(&self) -> impl Iterator<Item = (usize, &EntryChanges)> {
-        self.changes.iter().map(|changes| {
-            let revision = self.points[(changes.index - self.points[0].index) as usize].revision;
-            (
-                self.rows
-                    .partition_point(|row| revision_of(row) <= revision),
-                changes,
-            )
-        })
+    /// All changes, in the order in which the cluster made them.
+    pub fn into_changes(self) -> Vec<Change> {
+        let (mut rows, mut all) = (self.rows.into_iter().peekable(), Vec::new());
+        for entry in self.changes {
+            let revision = self.points[(entry.index - self.points[0].index) as usize].revision;
+            while let Some(row) = rows.next_if(|row| revision_of(row) <= revision) {
+                all.push(Change::Row(row));
+            }
+            all.push(Change::Entry(Box::new(entry)));
+        }
+        all.extend(rows.map(Change::Row));
+        all
     }
 
     pub(crate) fn points(&self) -> &[StatePoint] {
@@ -165,24 +161,30 @@ mod tests {
         )
     }
 
+    /// `r` for each row, and `e` for the other changes of an entry.
+    fn kinds(entries: Entries) -> String {
+        let kind = |change| match change {
+            Change::Row(_) => 'r',
+            _ => 'e',
+        };
+        entries.into_changes().into_iter().map(kind).collect()
+    }
+
     #[test]
     fn an_increment_continues_only_states_that_it_passes_through() {
         let between = |from, to| {
             let (name, increment) = sample();
             let entries = Entries::new(name, increment)?.between(from, to)?;
-            anyhow::Ok((
-                entries.rows().len(),
-                entries.changes().map(|it| it.0).collect(),
-            ))
+            anyhow::Ok(kinds(entries))
         };
-        assert_eq!(between(START, 11).unwrap(), (1, vec![]));
-        assert_eq!(between(START, 99).unwrap(), (2, vec![1]));
+        assert_eq!(between(START, 11).unwrap(), "r");
+        assert_eq!(between(START, 99).unwrap(), "rer");
         let middle = StatePoint {
             index: 11,
             revision: 5,
             digest: 101,
         };
-        assert_eq!(between(middle, 12).unwrap(), (0, vec![0]));
+        assert_eq!(between(middle, 12).unwrap(), "e");
         assert!(
             between(
                 StatePoint {
@@ -206,10 +208,9 @@ mod tests {
                 && let Ok(entries) =
                     Entries::new(name, increment).and_then(|it| it.between(START, 13))
             {
-                assert_eq!((entries.end(), entries.rows().len()), (name.point(), 2));
-                assert!(
-                    entries.changes().all(|(rows, _)| rows <= 2) && entries.end_unix_millis() >= 0
-                );
+                assert_eq!(entries.end(), name.point());
+                assert!(entries.end_unix_millis() >= 0);
+                assert_eq!(kinds(entries).matches('r').count(), 2);
             }
         }
     }

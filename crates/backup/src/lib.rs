@@ -19,10 +19,9 @@
 //! * [`Keys`]: encryption with age;
 //! * [`increment`]: the format of increments;
 //! * [`Catalog`] and [`Timeline`]: the files of a location, and the states that they restore;
-//! * [`RestorePlan`]: the state that a [`RestoreGoal`] means; [`Entries`] and [`Replay`]
-//!   restore it;
-//! * [`unused_revision`]: the revision at which a restored cluster continues;
-//! * [`legacy`]: restores files of format 1.
+//! * [`RestorePlan`]: the state that a [`RestoreGoal`] means, and each [`Change`] that leads to
+//!   it, whatever the format of the files; [`Replay`] applies the changes;
+//! * [`unused_revision`]: the revision at which a restored cluster continues.
 
 mod aws_profile;
 mod azure;
@@ -38,10 +37,11 @@ mod error;
 mod goal;
 mod google;
 pub mod increment;
-pub mod legacy;
+mod legacy;
 pub mod lineage;
 mod listing;
 mod location;
+mod mistake;
 mod name;
 mod partial;
 mod plan;
@@ -50,6 +50,7 @@ mod replay;
 mod repository;
 mod retention;
 mod revision;
+mod route;
 mod s3;
 mod schedule;
 mod secrets;
@@ -61,19 +62,20 @@ mod upload;
 pub use catalog::Catalog;
 pub use description::{Description, Reason, TimelineEnd};
 pub use encryption::{Identities, Keys, Recipients, is_encrypted};
-pub use entries::Entries;
 pub use error::FetchError;
 pub use goal::{RestoreGoal, RestorePoint, format_time};
 pub use location::Location;
+pub use mistake::Mistake;
 pub use name::{Backup, Name};
 pub use plan::BackupPlan;
-pub use replay::Replay;
-pub use repository::{Listing, Repository, Scope, hex};
+pub use replay::{Change, Replay};
+pub use repository::{Listing, Repository, Scope};
 pub use retention::Retention;
 pub use revision::unused_revision;
+pub use route::{Base, Reached};
 pub use s3::S3Options;
 pub use schedule::Schedule;
-pub use target::{PlannedState, RestorePlan};
+pub use target::RestorePlan;
 pub use timeline::{Full, Range, Timeline};
 pub use times::Times;
-pub use upload::Upload;
+pub use upload::{Upload, Uploaded};

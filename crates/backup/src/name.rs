@@ -1,5 +1,6 @@
 //! The names of backups and increments.
 
+use crate::RestorePoint;
 use std::{fmt, str::FromStr};
 use sternpost_storage::StatePoint;
 
@@ -82,10 +83,13 @@ impl Name {
         self.first == 0
     }
 
-    /// Whether the file has format 1.
+    /// The place of the file's last state in its timeline; `None` if the name has no timeline.
     #[must_use]
-    pub fn is_legacy(&self) -> bool {
-        self.timeline == 0
+    pub fn restore_point(&self) -> Option<RestorePoint> {
+        (self.timeline != 0).then_some(RestorePoint {
+            timeline: self.timeline,
+            index: self.index,
+        })
     }
 }
 
@@ -103,8 +107,8 @@ impl fmt::Display for Name {
             bytes,
         } = self;
         write!(f, "{kind}-{first:08}-{revision:08}-")?;
-        match (self.is_legacy(), self.is_full()) {
-            (true, _) => write!(f, "{}", self.unix_secs()),
+        match (timeline, self.is_full()) {
+            (0, _) => write!(f, "{}", self.unix_secs()),
             (_, true) => write!(f, "{timeline}-{index}-{digest}-{unix_millis}"),
             _ => write!(
                 f,
@@ -152,7 +156,7 @@ pub struct Backup {
     pub cluster: String,
     /// Its name.
     pub name: Name,
-    /// The size of the snapshot.
+    /// The size of the file.
     pub bytes: u64,
 }
 

@@ -17,6 +17,8 @@ pub struct BackupPlan {
     /// The maximum delay before a change is written to the continuous archive, which records the
     /// changes between full backups. `None` disables the archive.
     pub archive_every: Option<Duration>,
+    /// Whether full backups are compressed.
+    pub compresses: bool,
     /// The public keys to encrypt for; `None` for no encryption.
     pub recipients: Option<Recipients>,
     /// The maximum rate of uploads; `None` for no limit.
@@ -64,6 +66,7 @@ impl BackupPlan {
                 counts_manual: false,
             },
             archive_every: Some(interval).filter(|interval| !interval.is_zero()),
+            compresses: config.sternpost_backup_compress,
             recipients,
             bytes_per_sec: Some(bandwidth).filter(|bandwidth| *bandwidth > 0),
         }))

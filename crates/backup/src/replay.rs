@@ -1,11 +1,25 @@
-//! Applies archived entries to a store that was built from a full backup.
+//! Applies archived changes to a store that was built from a full backup.
 
-use crate::Entries;
-use sternpost_datadir::snapshot::Compactions;
-use sternpost_proto::internal::ArchivedRow;
-use sternpost_storage::{Fault, Importer};
+use sternpost_datadir::snapshot::{self, Compactions};
+use sternpost_proto::internal::{ArchivedRow, AuthRows, EntryChanges};
+use sternpost_storage::{Fault, Importer, LeaseId};
 
-/// Applies entries, and repeats their compactions, so that the store is no larger than the
+/// A step of a restore. The increments of every format are converted to these.
+#[derive(Debug)]
+pub enum Change {
+    /// A row of etcd's bucket `key`.
+    Row(ArchivedRow),
+    /// The other changes of a log entry.
+    Entry(Box<EntryChanges>),
+    /// Replaces all users and roles.
+    AllAuth(AuthRows),
+    /// Removes the lease with this ID, unless it has keys.
+    EndUnusedLease(i64),
+    /// Derives the state digest from this name, so that it doesn't depend on the full backup.
+    NameState(String),
+}
+
+/// Applies changes, and repeats their compactions, so that the store is no larger than the
 /// cluster's was.
 #[derive(Debug)]
 pub struct Replay {
@@ -23,23 +37,23 @@ impl Replay {
         }
     }
 
-    /// Applies the next entries.
-    pub fn apply(&mut self, entries: &Entries, store: &mut Importer) -> Result<(), Fault> {
-        let add = |rows: &[ArchivedRow], store: &mut Importer| {
-            rows.iter()
-                .try_for_each(|row| store.history_row(&row.key, &row.value))
-        };
-        let mut added = 0;
-        for (rows, changes) in entries.changes() {
-            add(&entries.rows()[added..rows], store)?;
-            added = rows;
-            store.apply_changes(changes)?;
-            if let Some(revision) = changes.compact_revision {
-                self.compactions.scheduled = revision;
+    /// Applies the next changes.
+    pub fn apply(&mut self, changes: &[Change], store: &mut Importer) -> anyhow::Result<()> {
+        for change in changes {
+            match change {
+                Change::Row(row) => store.history_row(&row.key, &row.value)?,
+                Change::Entry(entry) => {
+                    store.apply_changes(entry)?;
+                    if let Some(revision) = entry.compact_revision {
+                        self.compactions.scheduled = revision;
+                    }
+                }
+                Change::AllAuth(rows) => snapshot::import_auth_rows(rows, store)?,
+                Change::EndUnusedLease(id) => _ = store.end_lease(LeaseId(*id))?,
+                Change::NameState(name) => store.reset_digest(name.as_bytes()),
             }
         }
-        add(&entries.rows()[added..], store)?;
-        self.compact(store)
+        Ok(self.compact(store)?)
     }
 
     fn compact(&mut self, store: &mut Importer) -> Result<(), Fault> {

@@ -16,7 +16,7 @@ use crate::{
     location::{Location, Store},
     name::{Backup, Name},
     recorded_upload::UploadTarget,
-    upload::Upload,
+    upload::{Upload, Uploaded, compressor},
 };
 use anyhow::{Context as _, anyhow};
 use aws_lc_rs::digest::{self, Digest};
@@ -54,6 +54,7 @@ pub struct Repository {
     is_confined: AtomicBool,
     location: Location,
     keys: Keys,
+    compresses: bool,
 }
 
 /// The objects in a location that belong to backups.
@@ -89,6 +90,7 @@ impl Repository {
             is_confined: AtomicBool::new(false),
             location: location.clone(),
             keys: Keys::default(),
+            compresses: false,
         })
     }
 
@@ -96,6 +98,12 @@ impl Repository {
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
+    }
+
+    /// Sets whether new full backups are compressed.
+    #[must_use]
+    pub fn with_compression(self, compresses: bool) -> Self {
+        Self { compresses, ..self }
     }
 
     /// Lists the backups of all clusters, or of one. Other objects are ignored.
@@ -168,12 +176,18 @@ impl Repository {
     pub async fn upload(&self, cluster: &str, name: Name, bytes: u64) -> anyhow::Result<Upload> {
         let cipher = self.keys.recipients.as_ref().map(Recipients::cipher);
         let cipher = cipher.transpose()?;
+        let compressor = self.compresses.then(compressor).transpose()?;
         let file = self.path(cluster, &name.to_string());
         let upload = match self.upload_target(cluster, &name) {
             Some(target) => target.begin().await,
             None => self.store.objects.put_multipart(&file).await,
         };
-        Ok(Upload::new(upload.map_err(store_error)?, bytes, cipher))
+        Ok(Upload::new(
+            upload.map_err(store_error)?,
+            bytes,
+            compressor,
+            cipher,
+        ))
     }
 
     fn upload_target(&self, cluster: &str, name: &Name) -> Option<UploadTarget> {
@@ -231,10 +245,11 @@ impl Repository {
             upload.abort().await;
             return Err(error);
         }
-        let sha256 = hex(&upload.finish().await?);
+        let Uploaded { bytes, sha256 } = upload.finish().await?;
         self.describe_upload(
             name,
             &Description {
+                bytes,
                 sha256,
                 ..description.clone()
             },

@@ -66,47 +66,38 @@ impl Retention {
             .filter(|at| fulls[*at].0.name.unix_secs() <= now_secs + CLOCK_SKEW_SECS_MAX);
         let last_taken = past.max_by_key(|at| fulls[*at].0.name.unix_millis);
         oldest = oldest.min(last_taken.unwrap_or(oldest));
-        if timeline.ends_in_format_1() {
-            let base = fulls.iter().rposition(|(it, _)| it.name.is_legacy());
-            oldest = oldest.min(base.unwrap_or(oldest));
-        }
+        let base = timeline.newest_base();
+        let base = fulls.iter().position(|(it, _)| Some(*it) == base);
+        oldest = oldest.min(base.unwrap_or(oldest));
         let (expired, kept) = fulls.split_at(oldest);
         let kept = || kept.iter().map(|(it, _)| it.name);
-        let index = kept().find(|it| !it.is_legacy()).map(|it| it.index);
+        let index = kept().find_map(|it| it.restore_point()).map(|it| it.index);
         let archive = timeline.damaged.iter().chain(&timeline.increments);
         let archive = archive.filter(|it| Some(it.name.index) <= index);
         let secs = kept().map(|it| it.unix_secs() - CLOCK_SKEW_SECS_MAX).min();
-        let legacy = timeline
-            .legacy
-            .increments
-            .iter()
-            .filter(|it| Some(it.name.unix_secs()) < secs);
         expired
             .iter()
             .map(|(it, _)| *it)
             .chain(archive)
-            .chain(legacy)
+            .chain(timeline.legacy.increments_before(secs.unwrap_or(i64::MIN)))
             .cloned()
             .collect()
     }
 
     /// The full backups, oldest first, and whether each counts.
     fn ordered_fulls(self, timeline: &Timeline) -> Vec<(&Backup, bool)> {
-        let (mut legacy, mut all) = (timeline.legacy.complete.iter().peekable(), Vec::new());
-        for full in &timeline.fulls {
-            let name = full.backup.name;
-            while let Some(old) = legacy.next_if(|it| {
-                it.name.unix_millis <= name.unix_millis || it.name.revision <= name.revision
-            }) {
-                all.push((old, true));
+        let counts = |backup: &Backup| {
+            let full = timeline.fulls.iter().find(|it| it.backup == *backup);
+            match full.map(|it| it.description.reason) {
+                Some(Reason::Schedule) | None => true,
+                Some(Reason::Manual) => self.counts_manual,
+                Some(Reason::Repair) => false,
             }
-            let reason = full.description.reason;
-            all.push((
-                &full.backup,
-                reason == Reason::Schedule || reason == Reason::Manual && self.counts_manual,
-            ));
-        }
-        all.extend(legacy.map(|old| (old, true)));
-        all
+        };
+        timeline
+            .backups()
+            .into_iter()
+            .map(|it| (it, counts(it)))
+            .collect()
     }
 }

@@ -2,8 +2,8 @@
 //! decide which files are combined.
 
 use crate::{
-    Backup, Catalog, Entries, Name, Reason, Repository, RestoreGoal, Scope, Timeline, format_time,
-    legacy::RestoreSet,
+    Backup, Catalog, Name, Reason, Repository, RestoreGoal, Scope, Timeline, entries::Entries,
+    format_time, legacy::RestoreSet,
 };
 use anyhow::{anyhow, bail};
 
@@ -16,7 +16,9 @@ pub struct RestorePlan {
     /// The timeline that contains the state.
     pub timeline: Timeline,
     /// The state within the timeline.
-    pub goal: PlannedState,
+    pub(crate) goal: PlannedState,
+    /// The state as the operator has named it.
+    pub moment: RestoreGoal,
     /// Reasons why the state may not be the one that the operator expects.
     pub warnings: Vec<String>,
 }
@@ -31,6 +33,17 @@ pub enum PlannedState {
 }
 
 impl RestorePlan {
+    /// The state after the log entry `index` of a timeline.
+    #[must_use]
+    pub fn at(timeline: Timeline, index: u64) -> Self {
+        Self {
+            goal: PlannedState::Index(index),
+            moment: RestoreGoal::Point(timeline.point(index)),
+            timeline,
+            warnings: Vec::new(),
+        }
+    }
+
     /// Chooses a timeline, and searches it and its ancestors. Without a `moment`, the target is the
     /// backup that the scope names, or else the newest state.
     pub async fn find(
@@ -54,13 +67,16 @@ impl RestorePlan {
             _ => catalog.choose(scope, moment)?,
         };
         let (mut timeline, index_max) = match scope.backup {
-            Some(name) => (starting_at(chosen, name), u64::MAX),
+            Some(name) => {
+                let mut timeline = chosen.clone();
+                timeline.start_at(name);
+                (timeline, u64::MAX)
+            }
             None => ancestor_at(catalog, chosen, moment),
         };
         if is_backup_alone {
-            timeline.increments.clear();
+            timeline.clear_increments();
             timeline.damaged.retain(|it| Some(it.name) == scope.backup);
-            timeline.legacy.increments.clear();
         }
         let mut search = Search {
             repository,
@@ -94,21 +110,10 @@ impl RestorePlan {
         Ok(Self {
             timeline,
             goal,
+            moment,
             warnings,
         })
     }
-}
-
-/// A timeline with only one of its full backups.
-fn starting_at(timeline: &Timeline, name: Name) -> Timeline {
-    let mut timeline = timeline.clone();
-    timeline.fulls.retain(|it| it.backup.name == name);
-    timeline.legacy.complete.retain(|it| it.name == name);
-    if name.is_legacy() {
-        timeline.increments.clear();
-        timeline.damaged.clear();
-    }
-    timeline
 }
 
 /// The timeline in the lineage of `chosen` that contains a moment, and the highest index in that
@@ -148,9 +153,9 @@ fn ancestor_at(catalog: &Catalog, chosen: &Timeline, moment: RestoreGoal) -> (Ti
 }
 
 /// The file whose time is closest to `millis`, but not later.
-fn last_before(timeline: &Timeline, millis: i64) -> Option<Name> {
-    let names = timeline.names().chain(timeline.legacy_names());
-    names
+pub fn last_before(timeline: &Timeline, millis: i64) -> Option<Name> {
+    timeline
+        .all_names()
         .filter(|it| it.unix_millis <= millis)
         .max_by_key(|it| (it.unix_millis, it.index))
 }
@@ -169,17 +174,16 @@ impl Search<'_> {
         index_max: u64,
     ) -> anyhow::Result<Option<PlannedState>> {
         let index = match moment {
-            RestoreGoal::Point(point) => Some(point.index),
-            RestoreGoal::Latest if self.timeline.ends_in_format_1() => {
+            _ if RestoreSet::takes_precedence(&self.timeline, moment) => {
                 return Ok(self.legacy(moment));
             }
+            RestoreGoal::Point(point) => Some(point.index),
             RestoreGoal::Latest => self.latest(),
             RestoreGoal::Revision(revision) => match self.at_revision(revision).await? {
                 Some(index) if index_max > 0 => Some(index.min(index_max)),
                 _ => return Ok(self.legacy(moment)),
             },
             RestoreGoal::Time(time) => match last_before(&self.timeline, time.timestamp_millis()) {
-                Some(file) if file.is_legacy() => return Ok(self.legacy(moment)),
                 Some(file) => self.at_time(file, time.timestamp_millis()).await?,
                 None => None,
             },
@@ -202,17 +206,9 @@ impl Search<'_> {
     }
 
     fn legacy(&mut self, moment: RestoreGoal) -> Option<PlannedState> {
-        let legacy = &self.timeline.legacy;
-        if !legacy.complete.is_sorted_by_key(|it| it.name.revision) {
-            self.warnings.push("the revision went back between backups of format 1, so they have several histories: append the name of a backup to the URL to choose one".to_owned());
-        }
-        if matches!(moment, RestoreGoal::Time(_)) {
-            self.warnings.push(
-                "backups of format 1 don't record gaps: check the time of the restored state"
-                    .to_owned(),
-            );
-        }
-        RestoreSet::select(legacy, moment).map(PlannedState::Legacy)
+        let files = &self.timeline.legacy;
+        self.warnings.extend(RestoreSet::warnings(files, moment));
+        RestoreSet::select(files, moment).map(PlannedState::Legacy)
     }
 
     async fn at_revision(&mut self, revision: i64) -> anyhow::Result<Option<u64>> {

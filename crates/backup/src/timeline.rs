@@ -1,7 +1,7 @@
 //! The files of one timeline, and the ranges of states that they restore.
 
 use crate::{
-    Backup, Description, Listing, Name, RestorePoint, TimelineEnd, format_time, lineage::Branch,
+    Backup, Description, Name, RestorePoint, TimelineEnd, format_time, legacy, lineage::Branch,
 };
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct Full {
 }
 
 impl Full {
-    /// Whether the file is encrypted, which makes it a little longer than its snapshot.
+    /// Whether the file is encrypted, which makes it a little longer than its metadata says.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.backup.bytes > self.description.bytes
@@ -42,7 +42,7 @@ pub struct Timeline {
     /// Unfinished uploads.
     pub incomplete: Vec<Backup>,
     /// Files of format 1. They belong to the timeline whose ID is the cluster ID.
-    pub legacy: Listing,
+    pub(crate) legacy: legacy::Files,
 }
 
 /// Consecutive states that can be restored: from the end of one file to the end of another.
@@ -64,19 +64,10 @@ impl Timeline {
             .map(|file| file.name)
     }
 
-    pub(crate) fn legacy_names(&self) -> impl Iterator<Item = Name> {
-        self.legacy
-            .complete
-            .iter()
-            .chain(&self.legacy.increments)
-            .map(|file| file.name)
-    }
-
     /// Whether any upload has left data.
     #[must_use]
     pub fn has_data(&self) -> bool {
-        self.names().chain(self.legacy_names()).next().is_some()
-            || self.incomplete.iter().any(|file| file.bytes > 0)
+        self.all_names().next().is_some() || self.incomplete.iter().any(|file| file.bytes > 0)
     }
 
     /// Whether this is the timeline `id`, or one of its descendants.
@@ -88,12 +79,12 @@ impl Timeline {
     /// origin is unknown.
     #[must_use]
     pub fn is_unfinished(&self) -> bool {
-        let mut names = self.names().chain(self.legacy_names());
+        let mut names = self.all_names();
         !names.any(|it| it.is_full()) && self.incomplete.iter().all(|file| file.bytes == 0)
     }
 
     /// The hosts in `--sternpost-join` of the servers that took these backups.
-    pub(crate) fn join_hosts(&self) -> impl Iterator<Item = &String> {
+    pub fn join_hosts(&self) -> impl Iterator<Item = &String> {
         self.fulls.iter().flat_map(|it| &it.description.join_hosts)
     }
 
@@ -105,10 +96,7 @@ impl Timeline {
     }
 
     pub(crate) fn end(&self) -> TimelineEnd {
-        let times = self
-            .names()
-            .chain(self.legacy_names())
-            .map(|it| it.unix_millis);
+        let times = self.all_names().map(|it| it.unix_millis);
         TimelineEnd {
             timeline: self.id,
             index: self.names().map(|it| it.index).max().unwrap_or(0),
@@ -197,37 +185,6 @@ impl Timeline {
         let (last, newest) = (self.ranges().pop()?.last, self.names().max()?);
         last.point().has_state_of(newest.point()).then_some(last)
     }
-
-    /// During a rolling upgrade, or after a downgrade, an earlier version may have written last.
-    pub(crate) fn ends_in_format_1(&self) -> bool {
-        self.names().max().is_none_or(|newest| {
-            let mut old = self.legacy_names();
-            old.any(|old| old.revision > newest.revision && old.unix_secs() >= newest.unix_secs())
-        })
-    }
-
-    /// The ranges that the files of format 1 restore, as far as their names show.
-    #[must_use]
-    pub fn legacy_ranges(&self) -> Vec<Range> {
-        let mut names: Vec<Name> = self.legacy_names().collect();
-        names.sort_unstable();
-        let mut ranges: Vec<Range> = Vec::new();
-        for name in names {
-            match ranges.last_mut() {
-                _ if name.is_full() => ranges.push(Range {
-                    first: name,
-                    last: name,
-                }),
-                Some(Range { last, .. })
-                    if (name.first - 1..=name.revision).contains(&last.revision) =>
-                {
-                    *last = name
-                }
-                _ => {}
-            }
-        }
-        ranges
-    }
 }
 
 impl fmt::Display for Range {
@@ -271,9 +228,7 @@ impl fmt::Display for Timeline {
         for file in self.incomplete.iter().filter(|file| file.bytes > 0) {
             write!(f, "\n  unfinished, or its .json file is lost: {file}")?;
         }
-        for range in self.legacy_ranges() {
-            write!(f, "\n  restorable: {range} (format 1)")?;
-        }
+        write!(f, "{}", self.legacy)?;
         for (number, range) in self.ranges().iter().enumerate() {
             if number > 0 {
                 f.write_str("\n  gap")?;

@@ -8,6 +8,8 @@ families! {
     Backup {
         /// 1 on every member that has a backup location.
         configured: gauge("sternpost_backup_configured");
+        /// 1 if this member's backup directory is probably a mistake, such as an unmounted volume.
+        location_suspect: gauge("sternpost_backup_location_suspect");
         /// 1 if this member takes the cluster's backups.
         active: gauge("sternpost_backup_active");
         /// Time of the last full backup, in seconds since 1970.

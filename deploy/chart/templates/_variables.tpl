@@ -33,6 +33,9 @@ ETCD_STERNPOST_BACKUP_URL: {{ .Values.backup.url | quote }}
 ETCD_STERNPOST_BACKUP_SCHEDULE: {{ .Values.backup.schedule | quote }}
 ETCD_STERNPOST_BACKUP_RETENTION: {{ .Values.backup.retention | quote }}
 ETCD_STERNPOST_BACKUP_ARCHIVE_INTERVAL: {{ .Values.backup.archiveInterval | quote }}
+{{- if .Values.backup.compress }}
+ETCD_STERNPOST_BACKUP_COMPRESS: "true"
+{{- end }}
 ETCD_STERNPOST_BACKUP_RECIPIENTS: {{ join "," .Values.backup.recipients | quote }}
 {{- if .Values.backup.url }}
 ETCD_STERNPOST_IF_BACKUPS_EXIST: {{ .Values.restore.ifBackupsExist }}

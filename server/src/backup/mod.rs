@@ -8,7 +8,8 @@
 //! - `snapshots` takes full backups. `archive` uploads increments (files with consecutive log
 //!   entries), which `increments` builds from the store's journal and the MVCC history.
 //! - `location_check` verifies that the files in the location still restore the newest state.
-//! - `backlog` runs on every member, so that each one can continue the archive.
+//! - `backlog` runs on every member, so that each one can continue the archive. So does
+//!   `mount_check`, which warns of a wrong directory.
 
 mod archive;
 mod backlog;
@@ -17,6 +18,7 @@ mod failures;
 mod increments;
 mod listing;
 mod location_check;
+mod mount_check;
 mod restorable;
 mod session;
 mod snapshots;
@@ -99,11 +101,18 @@ impl Context {
         };
         runtime.block_on(async {
             let member = &self.reader.member;
-            // Backups need state digests and timelines, which etcd members don't have.
-            let ready = async { tokio::join!(published.cancelled(), member.mixed_ended()) };
+            let ready = async {
+                published.cancelled().await;
+                // Backups name states by their digests. After a switch from etcd, each member has
+                // other ones until no etcd can join.
+                while !member.node.reads().view().digest_is_comparable() {
+                    sleep(self.poll_interval()).await;
+                }
+            };
             member.stopping.run_until_cancelled(ready).await;
             tokio::join!(
                 self.guard(backlog::run(self)),
+                self.guard(mount_check::run(self)),
                 self.guard(self.take_backups())
             );
         });

@@ -27,10 +27,7 @@ fn ranges(catalog: &Catalog, timeline: u64) -> Vec<RestorableRange> {
     let Some(timeline) = catalog.get(timeline) else {
         return Vec::new();
     };
-    let all = timeline
-        .legacy_ranges()
-        .into_iter()
-        .chain(timeline.ranges());
+    let all = timeline.restorable().into_iter();
     all.map(|range| RestorableRange {
         first_revision: range.first.revision,
         last_revision: range.last.revision,

@@ -3,12 +3,11 @@
 use super::{location_check::LocationCheck, own_hosts, session::BackupSession};
 use crate::snapshot_stream::next_piece;
 use anyhow::{Context as _, anyhow, bail};
-use aws_lc_rs::digest::Digest;
 use chrono::{DateTime, TimeDelta, Utc};
 use std::sync::Arc;
 use sternpost_backup::{
     Backup, Catalog, Description, Name, Reason, Repository, Scope, Timeline, TimelineEnd, Upload,
-    hex,
+    Uploaded,
 };
 use sternpost_datadir::snapshot::{Export, HashKv, Piece};
 use sternpost_storage::ReadView;
@@ -113,7 +112,7 @@ async fn take(
         view.point(),
         taken_at.timestamp_millis(),
     );
-    let (bytes, digest) = upload(session, repository, &view, name).await?;
+    let Uploaded { bytes, sha256 } = upload(session, repository, &view, name).await?;
     let backup = Backup {
         cluster: session.cluster.clone(),
         name,
@@ -128,7 +127,7 @@ async fn take(
             compact_revision: hash.compact_revision,
         };
         let description = Description {
-            sha256: hex(&digest),
+            sha256,
             reason,
             join_hosts: member.config.join_hosts(),
             ..Description::new(hash, bytes, member.identity.cluster_id, taken_at)
@@ -240,19 +239,19 @@ async fn prune(session: &BackupSession<'_>, repository: &Repository) {
     }
 }
 
-/// Uploads a snapshot of `view`. Returns the snapshot's size and the SHA-256 of the uploaded file.
+/// Uploads a snapshot of `view`.
 async fn upload(
     session: &BackupSession<'_>,
     repository: &Repository,
     view: &Arc<ReadView>,
     name: Name,
-) -> anyhow::Result<(u64, Digest)> {
+) -> anyhow::Result<Uploaded> {
     let export = measure(session, view).await?;
     let mut upload = repository
         .upload(&session.cluster, name, export.bytes())
         .await?;
     match send(session, export, &mut upload).await {
-        Ok(bytes) => Ok((bytes, upload.finish().await?)),
+        Ok(()) => upload.finish().await,
         Err(error) => {
             upload.abort().await;
             Err(error)
@@ -274,8 +273,7 @@ async fn send(
     session: &BackupSession<'_>,
     mut export: Export,
     upload: &mut Upload,
-) -> anyhow::Result<u64> {
-    let mut sent = 0;
+) -> anyhow::Result<()> {
     loop {
         let next = next_piece(&session.context.reader, export).await;
         let (same, piece) = next.map_err(|error| anyhow!("{}", error.text()))?;
@@ -285,12 +283,13 @@ async fn send(
             Piece::Data(data) => (data, false),
             Piece::Digest(digest) => (digest, true),
         };
-        sent += data.len() as u64;
-        session.throttle(data.len()).await;
         let uploaded = session.ended.run_until_cancelled(upload.send(data));
-        uploaded.await.context(ENDED)??;
+        session.throttle(uploaded.await.context(ENDED)??).await;
+        if session.has_ended() {
+            bail!(ENDED);
+        }
         if is_last {
-            return Ok(sent);
+            return Ok(());
         }
     }
 }

@@ -69,6 +69,7 @@ async fn open(session: &BackupSession<'_>) -> Option<(Repository, Timeline)> {
                 recipients: plan.recipients.clone(),
                 identities: None,
             });
+            let repository = repository.with_compression(plan.compresses);
             let timeline = location_check::own_timeline(session, &repository).await?;
             anyhow::Ok((repository, timeline))
         };

@@ -20,12 +20,15 @@ pub fn run(mut config: Config) -> anyhow::Result<String> {
         join_urls(&config.listen_peer_urls),
         config.data_dir.display()
     );
+    let backups = BackupPlan::new(&config)?;
+    if let Some(mistake) = backups.and_then(|it| it.location.mistake(&config.data_dir)) {
+        eprintln!("warning: --sternpost-backup-url {mistake}");
+    }
     // Use a temporary data directory, because `--auto-tls` creates certificates in it.
     let scratch = Scratch::new()?;
     config.data_dir.clone_from(&scratch.0);
     Tls::open(&config)?;
     Tokens::load(&config)?;
-    BackupPlan::new(&config)?;
     InitialData::new(&config)?;
     RootPassword::read(&config)?;
     Ok(found)

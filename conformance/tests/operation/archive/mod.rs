@@ -6,6 +6,7 @@
 //! - `STERNPOST_LIFE_CYCLES` (default 3): how many seeds of the life cycle run, from
 //!   `STERNPOST_SEED` on; `STERNPOST_LIFE_CYCLES_AT_ONCE` (default 3) of them in parallel.
 
+mod compressed;
 mod interrupted;
 mod life_cycle;
 mod load;

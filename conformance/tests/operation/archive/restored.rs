@@ -24,7 +24,7 @@ fn start(dir: &Path) -> (Target, String) {
     (target, url)
 }
 
-async fn put(target: &Target, value: Vec<u8>) -> pb::ResponseHeader {
+pub async fn put(target: &Target, value: Vec<u8>) -> pb::ResponseHeader {
     let put = pb::PutRequest {
         key: "key".into(),
         value: value.into(),
@@ -34,7 +34,7 @@ async fn put(target: &Target, value: Vec<u8>) -> pb::ResponseHeader {
     answer.into_inner().header.expect("responses have a header")
 }
 
-async fn state(target: &Target, revision: i64) -> status::State {
+pub async fn state(target: &Target, revision: i64) -> status::State {
     status::state(&mut target.client().await, revision).await
 }
 
@@ -180,7 +180,18 @@ async fn an_upgraded_cluster_continues_a_location_of_format_1() {
     let (target, _) = start(dir.path());
     assert_eq!(state(&before.target, 0).await, state(&target, 4).await);
     wait_archived(&target, put(&target, vec![1]).await.revision);
-    for (flag, revision) in [("latest", 5), ("3", 3)] {
+    put(&target, vec![2]).await;
+    tool.done(&[
+        "backup",
+        "save",
+        "--compress",
+        "--url",
+        &url,
+        "--endpoints",
+        target.endpoint(),
+    ]);
+    wait_archived(&target, put(&target, vec![3]).await.revision);
+    for (flag, revision) in [("latest", 7), ("5", 5), ("3", 3)] {
         let restored = tool.restore(&url, &["--at-revision", flag]);
         assert_eq!(
             state(&restored.target, 0).await,
@@ -197,7 +208,7 @@ async fn an_upgraded_cluster_continues_a_location_of_format_1() {
     }
     let names = tool.names(&url);
     assert_eq!(
-        tool.done(&["backup", "prune", "--url", &url, "--keep=1"]),
+        tool.done(&["backup", "prune", "--url", &url, "--keep=2"]),
         format!("deleted {}\n", names[0])
     );
     let timeline = names[1].split('-').nth(3).expect("a name of format 2");

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Location, Name, PlannedState, Reason, RestorePlan, Retention};
+use crate::{Location, Name, Reason, RestorePlan, Retention, target::PlannedState};
 use sternpost_storage::StatePoint;
 
 const DAY_SECS: i64 = 24 * 3600;

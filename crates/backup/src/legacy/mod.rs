@@ -1,8 +1,12 @@
-//! Restores backups of format 1: those of earlier versions, and those of etcd clusters. They have no
-//! timelines, so they are ordered by the times in their names.
+//! Everything that is special about format 1: the backups of earlier versions and of etcd clusters.
+//!
+//! Such files have neither a timeline nor log indexes, so they are ordered by the times in their
+//! names, and never combined with newer files in one restore. `files` merges them into a timeline's
+//! lists, `select` finds those of a restore, and `convert` turns them into [`crate::Change`]s.
 
-mod replay;
+mod convert;
+mod files;
 mod select;
 
-pub use replay::{Position, Replay, RevisionRange};
+pub use files::Files;
 pub use select::RestoreSet;

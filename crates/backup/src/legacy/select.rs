@@ -1,6 +1,7 @@
 //! Selects the files of format 1 that a restore needs.
 
-use crate::{Backup, Listing, RestoreGoal};
+use super::Files;
+use crate::{Backup, RestoreGoal, Timeline, target::last_before};
 use sternpost_proto::internal::Increment;
 
 impl RestoreGoal {
@@ -43,12 +44,34 @@ pub struct RestoreSet {
 }
 
 impl RestoreSet {
+    /// Whether files of format 1 are closer to a moment than the timeline's other files.
+    pub fn takes_precedence(timeline: &Timeline, moment: RestoreGoal) -> bool {
+        match moment {
+            RestoreGoal::Latest => timeline.ends_in_format_1(),
+            RestoreGoal::Time(time) => last_before(timeline, time.timestamp_millis())
+                .is_some_and(|it| it.restore_point().is_none()),
+            RestoreGoal::Point(_) | RestoreGoal::Revision(_) => false,
+        }
+    }
+
+    /// Reasons why the selected files may not lead to the state that the operator expects.
+    pub fn warnings(found: &Files, moment: RestoreGoal) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !found.fulls.is_sorted_by_key(|it| it.name.revision) {
+            warnings.push("the revision went back between backups of format 1, so they have several histories: append the name of a backup to the URL to choose one".to_owned());
+        }
+        if matches!(moment, RestoreGoal::Time(_)) {
+            warnings.push(
+                "backups of format 1 don't record gaps: check the time of the restored state"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
+
     /// Selects the needed files from those of one cluster.
-    pub(crate) fn select(found: &Listing, moment: RestoreGoal) -> Option<Self> {
-        let full = found
-            .complete
-            .iter()
-            .rfind(|backup| moment.includes(backup))?;
+    pub fn select(found: &Files, moment: RestoreGoal) -> Option<Self> {
+        let full = found.fulls.iter().rfind(|backup| moment.includes(backup))?;
         let is_needed = |backup: &&Backup| {
             let (name, full) = (backup.name, full.name);
             let follows = name.revision > full.revision
@@ -90,14 +113,13 @@ mod tests {
 
     #[test]
     fn the_newest_backup_before_the_moment_is_taken() {
-        let found = Listing {
-            complete: vec![backup("a", 0, 10, 100), backup("a", 0, 30, 300)],
+        let found = Files {
+            fulls: vec![backup("a", 0, 10, 100), backup("a", 0, 30, 300)],
             increments: vec![
                 backup("a", 21, 40, 310),
                 backup("a", 5, 10, 90),
                 backup("a", 11, 20, 200),
             ],
-            ..Listing::default()
         };
         let revisions = |moment| {
             let needed = RestoreSet::select(&found, moment)?;

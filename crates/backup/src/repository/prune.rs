@@ -37,24 +37,7 @@ impl Repository {
     pub async fn delete_timeline(&self, timeline: &Timeline) -> anyhow::Result<Vec<Backup>> {
         self.abort_all(timeline.incomplete.iter()).await?;
         // The full backups go first, so that an interruption leaves no older state as the newest.
-        let Timeline {
-            fulls,
-            increments,
-            damaged,
-            legacy,
-            ..
-        } = timeline;
-        let fulls = legacy
-            .complete
-            .iter()
-            .chain(fulls.iter().map(|it| &it.backup));
-        self.delete_all(
-            fulls
-                .chain(damaged)
-                .chain(&legacy.increments)
-                .chain(increments),
-        )
-        .await
+        self.delete_all(timeline.files()).await
     }
 
     async fn abort_all(&self, uploads: impl Iterator<Item = &Backup>) -> anyhow::Result<()> {

@@ -41,12 +41,7 @@ impl Scope {
     /// Whether a timeline is in the scope.
     #[must_use]
     pub fn contains(&self, timeline: &Timeline) -> bool {
-        let has = |name| {
-            timeline
-                .names()
-                .chain(timeline.legacy_names())
-                .any(|it| it == name)
-        };
+        let has = |name| timeline.all_names().any(|it| it == name);
         self.cluster
             .as_ref()
             .is_none_or(|id| *id == timeline.cluster)

@@ -201,6 +201,7 @@ async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
         is_confined: false.into(),
         location: Location::parse("s3://bucket").unwrap(),
         keys: Keys::default(),
+        compresses: false,
     };
     let mut finished = backups.upload(CLUSTER, name(1), 4).await.unwrap();
     finished.send("data".into()).await.unwrap();
@@ -249,6 +250,7 @@ async fn a_folder_with_an_escaped_name_is_read_and_pruned() {
         is_confined: false.into(),
         location: location.clone(),
         keys: Keys::default(),
+        compresses: false,
     };
     let earlier = open(Path::parse("%7Eops/z%C3%BCrich").unwrap(), None);
     let current = open(

@@ -47,8 +47,7 @@ impl List {
         let mut backups: Vec<&Backup> = Vec::new();
         for timeline in timelines {
             eprintln!("{timeline}");
-            backups.extend(&timeline.legacy.complete);
-            backups.extend(timeline.fulls.iter().map(|it| &it.backup));
+            backups.extend(timeline.backups());
         }
         backups.retain(|it| source.scope.backup.is_none_or(|name| name == it.name));
         backups.sort_by_key(|it| it.name.unix_millis);
@@ -57,16 +56,11 @@ impl List {
 }
 
 fn ranges(timeline: &Timeline) -> Vec<Vec<Field>> {
-    let legacy = timeline.legacy_ranges().into_iter();
-    let mut rows: Vec<_> = legacy
-        .map(|it| row(timeline, "restorable", it.first, it.last))
-        .collect();
-    let mut end = None;
-    for Range { first, last } in timeline.ranges() {
-        rows.extend(
-            end.replace(last)
-                .map(|end| row(timeline, "gap", end, first)),
-        );
+    let (mut rows, mut end) = (Vec::new(), None);
+    for Range { first, last } in timeline.restorable() {
+        rows.extend(end.map(|end| row(timeline, "gap", end, first)));
+        // Only log indexes show that states are missing.
+        end = last.restore_point().map(|_| last);
         rows.push(row(timeline, "restorable", first, last));
     }
     if let (None, Some(first), Some(last)) = (
@@ -81,7 +75,7 @@ fn ranges(timeline: &Timeline) -> Vec<Vec<Field>> {
 
 fn row(timeline: &Timeline, state: &str, first: Name, last: Name) -> Vec<Field> {
     let parent = timeline.lineage.get(1).map(|it| it.timeline.to_string());
-    let point = (!last.is_legacy()).then(|| timeline.point(last.index).to_string());
+    let point = last.restore_point().map(|it| it.to_string());
     vec![
         text_field("Cluster", "cluster", "cluster", timeline.cluster.clone()),
         text_field("Timeline", "timeline", "timeline", timeline.id.to_string()),

@@ -24,7 +24,7 @@ use extract::Extract;
 use flags::TimelineFlag;
 use list::List;
 use prune::Prune;
-use source::Backups;
+pub use source::Backups;
 use sternpost_backup::{
     Backup as Saved, Catalog, Description, Full, Keys, Location, Name, Recipients, Repository,
     Scope, lineage,
@@ -46,7 +46,7 @@ use verify::Verify;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  {bin} backup save --url /backups/etcd --endpoints 127.0.0.1:2379
+  {bin} backup save --url /backups/etcd --compress --endpoints 127.0.0.1:2379
   {bin} backup list --url s3://backups/etcd")]
 pub struct Backup {
     /// The command; without one, the help text is printed.
@@ -70,7 +70,7 @@ pub enum BackupCommand {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  {bin} backup save --url /backups/etcd --endpoints 127.0.0.1:2379
+  {bin} backup save --url /backups/etcd --compress --endpoints 127.0.0.1:2379
   {bin} backup save --url s3://backups/etcd --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key")]
 pub struct Save {
     /// Directory or URL of the backups
@@ -79,6 +79,9 @@ pub struct Save {
     /// Endpoints of the cluster, as HOST:PORT,... [default: ETCDCTL_ENDPOINTS, or 127.0.0.1:2379]
     #[arg(long)]
     endpoints: Option<String>,
+    /// Compress the backup with zstd
+    #[arg(long)]
+    compress: bool,
     /// Encrypt the backup for these age public keys, separated by commas
     #[arg(long, value_name = "KEYS", value_delimiter = ',')]
     recipients: Vec<String>,
@@ -110,13 +113,17 @@ impl Save {
         let recipients = Recipients::parse(&self.recipients);
         let recipients =
             recipients.map_err(|error| Failure::Arguments(format!("--recipients: {error}")))?;
-        let saved = save(&location, recipients, &source).map_err(Failure::work)?;
+        if let Some(mistake) = location.misspelling() {
+            eprintln!("warning: --url {mistake}");
+        }
+        let saved = save(&location, self.compress, recipients, &source).map_err(Failure::work)?;
         print::rows(form, &[fields(&saved)])
     }
 }
 
 fn save(
     location: &Location,
+    compress: bool,
     recipients: Option<Recipients>,
     source: &SourceOptions,
 ) -> anyhow::Result<Saved> {
@@ -127,7 +134,7 @@ fn save(
     let (location, _) = runtime.block_on(Scope::split(location))?;
     let backups = runtime.block_on(async { Repository::create(&location) })?;
     let is_plaintext = recipients.is_none();
-    let backups = backups.with_keys(Keys {
+    let backups = backups.with_compression(compress).with_keys(Keys {
         recipients,
         identities: None,
     });
@@ -218,7 +225,12 @@ fn taken_at(backup: &Saved) -> String {
     })
 }
 
-fn text_field(name: &'static str, column: &'static str, key: &'static str, value: String) -> Field {
+pub fn text_field(
+    name: &'static str,
+    column: &'static str,
+    key: &'static str,
+    value: String,
+) -> Field {
     Field {
         column,
         name,

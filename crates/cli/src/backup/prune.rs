@@ -68,8 +68,7 @@ impl Prune {
         };
         let mut deleted = Vec::new();
         for timeline in source.timelines() {
-            if !self.all && timeline.fulls.len() + timeline.legacy.complete.len() > retention.count
-            {
+            if !self.all && timeline.backups().len() > retention.count {
                 check_newest(source, timeline).await?;
             }
             deleted.extend(match self.all {

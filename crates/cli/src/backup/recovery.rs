@@ -1,35 +1,27 @@
 //! Reads a full backup and the increments that lead from it to the target state.
 
-use super::{Backups, taken_at};
+use super::{Backups, source::print_warnings, taken_at};
 use crate::progress::progress;
 use anyhow::{anyhow, bail};
-use futures_util::StreamExt as _;
-use std::{env, path::Path, pin::pin};
+use std::{env, path::Path};
 use sternpost_backup::{
-    Backup, Description, Entries, FetchError, PlannedState, Replay, RestoreGoal, RestorePlan,
-    Timeline, format_time, legacy, lineage,
+    Backup, Base, Change, FetchError, Reached, Replay, RestoreGoal, RestorePlan, format_time,
+    lineage,
 };
-use sternpost_datadir::snapshot::{self, Compactions, File};
-use sternpost_proto::internal::{Increment, timeline::Cause};
+use sternpost_datadir::snapshot::{self, Compactions, File, NoSpace};
+use sternpost_proto::internal::timeline::Cause;
 use sternpost_storage::{HashKv, Importer, StatePoint};
 
 /// The number of rows that are hashed in one step.
 const HASH_STEP_ROWS: usize = 4096;
 
-type Visit<'v, A, B> = dyn FnMut(&A, &B) -> anyhow::Result<()> + 'v;
-
 /// A downloaded full backup, and the way from it to the target.
 pub struct Recovery<'a> {
     source: &'a Backups,
-    timeline: Timeline,
-    goal: PlannedState,
-    moment: RestoreGoal,
-    file: File,
+    plan: RestorePlan,
     /// The full backup.
-    pub full: Backup,
-    /// Its metadata.
-    pub description: Description,
-    /// The state that was reached. In format 1, only its revision is known.
+    pub base: Base,
+    /// The state that was reached.
     pub reached: StatePoint,
     reached_unix_millis: i64,
 }
@@ -37,252 +29,107 @@ pub struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     /// Finds the state at a moment, and downloads the full backup for it.
     pub fn open(source: &'a Backups, moment: Option<RestoreGoal>) -> anyhow::Result<Self> {
-        let RestorePlan { timeline, goal, .. } = source.target(&source.scope, moment)?;
-        Self::of(
-            source,
-            timeline,
-            goal,
-            moment.unwrap_or(RestoreGoal::Latest),
-        )
+        Self::of(source, source.target(&source.scope, moment)?)
     }
 
     /// Downloads the newest intact full backup from which the goal can be reached.
-    pub fn of(
-        source: &'a Backups,
-        mut timeline: Timeline,
-        goal: PlannedState,
-        moment: RestoreGoal,
-    ) -> anyhow::Result<Self> {
+    pub fn of(source: &'a Backups, mut plan: RestorePlan) -> anyhow::Result<Self> {
         // The first reason, other than damage, why a backup could not be used.
         let mut obstacle = None;
-        loop {
-            let full = match &goal {
-                PlannedState::Legacy(files) => files.full.clone(),
-                PlannedState::Index(index) => {
-                    let base = timeline.base_of(*index).map(|base| base.backup.clone());
-                    base.ok_or_else(|| {
-                        obstacle
-                            .take()
-                            .unwrap_or_else(|| no_backup(&timeline, moment))
-                    })?
-                }
-            };
-            match download(source, &full) {
-                Ok((file, description)) => {
-                    let (reached, reached_unix_millis) = (full.name.point(), full.name.unix_millis);
+        while let Some(full) = plan.files().map(|(full, _)| full.clone()) {
+            let error = match download(source, &full) {
+                Ok(base) => {
                     return Ok(Self {
                         source,
-                        timeline,
-                        goal,
-                        moment,
-                        file,
-                        full,
-                        description,
-                        reached,
-                        reached_unix_millis,
+                        plan,
+                        base,
+                        reached: full.name.point(),
+                        reached_unix_millis: full.name.unix_millis,
                     });
                 }
-                Err(error) if matches!(error, FetchError::Local(_)) || full.name.is_legacy() => {
-                    bail!("{full}: {error}");
-                }
-                Err(error) => {
-                    eprintln!("warning: {full}: {error}");
-                    if matches!(error, FetchError::Inaccessible(_)) {
-                        obstacle.get_or_insert_with(|| anyhow!("{full}: {error}"));
-                    }
-                }
+                Err(error) => error,
+            };
+            if matches!(error, FetchError::Local(_)) || !plan.skip(&full) {
+                bail!("{full}: {error}");
             }
-            timeline.mark_damaged(&full);
+            eprintln!("warning: {full}: {error}");
+            if matches!(error, FetchError::Inaccessible(_)) {
+                obstacle.get_or_insert_with(|| anyhow!("{full}: {error}"));
+            }
         }
+        let (moment, timeline) = (plan.moment, plan.timeline);
+        Err(obstacle.unwrap_or_else(|| {
+            anyhow!("no intact backup leads to {moment}: choose a restorable state\n{timeline}")
+        }))
     }
 
     /// Builds the target state in an empty store.
     pub fn restore(&mut self, store: &mut Importer) -> anyhow::Result<Compactions> {
-        let mut imported = progress("restoring", self.file.bytes());
-        snapshot::import_without_alarms(&self.file, store, &mut |bytes| {
-            imported.add(bytes as u64)
-        })?;
-        let compactions = Compactions::of(&self.file)?;
-        let checked = self.description.check(hash_kv(store, compactions)?);
-        checked.map_err(|error| anyhow!("{} is damaged: {error}", self.full))?;
+        let file = &self.base.file;
+        let mut imported = progress("restoring", file.bytes());
+        snapshot::import_without_alarms(file, store, &mut |bytes| imported.add(bytes as u64))?;
+        let compactions = Compactions::of(file)?;
+        let checked = self.base.description.check(hash_kv(store, compactions)?);
+        checked.map_err(|error| anyhow!("{} is damaged: {error}", self.base.backup))?;
         let mut replay = Replay::new(compactions);
-        match &self.goal {
-            &PlannedState::Index(index) => {
-                self.each_increment(index, &mut |entries| {
-                    replay.apply(entries, store).map_err(anyhow::Error::from)
-                })?;
-                let name = format!("{}:{}", self.timeline.id, self.reached.digest);
-                store.reset_digest(name.as_bytes());
-            }
-            PlannedState::Legacy(files) => {
-                let mut replay = legacy::Replay::new(&snapshot::leases(&self.file)?);
-                self.each_legacy_part(files.increments.clone(), &mut |increment, part| {
-                    replay.apply(increment, *part, store)
-                })?;
-                replay.finish(store)?;
-            }
-        }
-        store.lineage(lineage::branch_off(
-            &self.timeline.lineage,
-            self.reached,
-            Cause::Restored,
-        ));
+        self.follow(|changes| replay.apply(changes, store))?;
+        let parent = &self.plan.timeline.lineage;
+        store.lineage(lineage::branch_off(parent, self.reached, Cause::Restored));
         eprintln!("writing the store");
         replay.finish(store).map_err(anyhow::Error::from)
     }
 
     /// Calls `visit` on the rows of etcd's bucket `key`, up to the target.
-    pub fn each_row(&mut self, visit: &mut Visit<'_, [u8], [u8]>) -> anyhow::Result<()> {
-        self.file.each(b"key", visit)?;
-        match &self.goal {
-            &PlannedState::Index(index) => self.each_increment(index, &mut |entries| {
-                entries
-                    .rows()
-                    .iter()
-                    .try_for_each(|row| visit(&row.key, &row.value))
-            }),
-            PlannedState::Legacy(files) => {
-                self.each_legacy_part(files.increments.clone(), &mut |increment, part| {
-                    part.rows(increment)
-                        .try_for_each(|row| visit(&row.key, &row.value))
-                })
-            }
-        }
+    pub fn each_row(
+        &mut self,
+        visit: &mut impl FnMut(&[u8], &[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.base.file.each(b"key", visit)?;
+        self.follow(|changes| {
+            changes.iter().try_for_each(|change| match change {
+                Change::Row(row) => visit(&row.key, &row.value),
+                _ => Ok(()),
+            })
+        })
     }
 
     /// The highest revision that the backups of this cluster and its relatives have.
     pub fn highest_revision(&self) -> i64 {
-        self.source.catalog.highest_revision(&self.timeline.lineage)
+        self.source
+            .catalog
+            .highest_revision(&self.plan.timeline.lineage)
     }
 
     /// Describes the state that was reached, and how to get it again.
     pub fn summary(&self) -> String {
         let (revision, time) = (self.reached.revision, format_time(self.reached_unix_millis));
-        let flags = match self.goal {
-            PlannedState::Index(index) => format!("--at-point {}", self.timeline.point(index)),
-            PlannedState::Legacy(_) => {
-                format!("--timeline {} --at-revision {revision}", self.timeline.id)
-            }
-        };
+        let (cluster, flags) = (&self.plan.timeline.cluster, self.plan.flags(self.reached));
         format!(
-            "this is cluster {} at revision {revision} as of {time}; for the same state, pass {flags}",
-            self.timeline.cluster
+            "this is cluster {cluster} at revision {revision} as of {time}; for the same state, pass {flags}"
         )
     }
 
-    /// Calls `visit` on the entries up to `index`. An unusable increment is replaced by others that
-    /// overlap it.
-    fn each_increment(
+    /// Calls `visit` on the archived changes up to the target.
+    fn follow(
         &mut self,
-        index: u64,
-        visit: &mut dyn FnMut(&Entries) -> anyhow::Result<()>,
+        mut visit: impl FnMut(&[Change]) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let Backups {
-            runtime,
-            repository,
-            ..
-        } = self.source;
-        while self.reached.index < index {
-            if self.timeline.reach(self.reached.index, index) < index {
-                bail!(
-                    "the archive has a gap after revision {}: choose a restorable state\n{}",
-                    self.reached.revision,
-                    self.timeline
-                );
-            }
-            let files: Vec<Backup> = self
-                .timeline
-                .chain(self.reached.index, index)
-                .into_iter()
-                .cloned()
-                .collect();
-            let mut progress = progress(
-                "applying the archive",
-                files.iter().map(|it| it.bytes).sum(),
-            );
-            let mut downloads = pin!(repository.increments(files.clone()));
-            for (file, increment) in files
-                .iter()
-                .zip(std::iter::from_fn(|| runtime.block_on(downloads.next())))
-            {
-                // A missing key or a failed request is no gap.
-                if let Err(error) = &increment
-                    && runtime.block_on(repository.is_intact(file))?
-                {
-                    bail!("{file}: {error}");
-                }
-                let entries = match increment
-                    .and_then(|it| Entries::new(file.name, it)?.between(self.reached, index))
-                {
-                    Ok(entries) => entries,
-                    Err(error) => {
-                        eprintln!("warning: {file}: {error}");
-                        self.timeline.mark_damaged(file);
-                        break;
-                    }
-                };
-                visit(&entries)?;
-                (self.reached, self.reached_unix_millis) =
-                    (entries.end(), entries.end_unix_millis());
-                progress.add(file.bytes);
-            }
-        }
-        match self.moment {
-            RestoreGoal::Revision(revision) if revision != self.reached.revision => Err(anyhow!(
-                "revision {revision} is not archived\n{}",
-                self.timeline
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    fn each_legacy_part(
-        &mut self,
-        files: Vec<Backup>,
-        visit: &mut Visit<'_, Increment, legacy::RevisionRange>,
-    ) -> anyhow::Result<()> {
-        let Backups {
-            runtime,
-            repository,
-            ..
-        } = self.source;
-        let mut position = legacy::Position::new(
-            self.moment,
-            self.reached.revision,
-            self.description.history_id,
-        );
-        let mut progress = progress(
-            "applying the archive",
-            files.iter().map(|it| it.bytes).sum(),
-        );
-        let mut downloads = pin!(repository.increments(files.clone()));
-        for (file, increment) in files
-            .iter()
-            .zip(std::iter::from_fn(|| runtime.block_on(downloads.next())))
-        {
-            let increment = increment.map_err(|error| anyhow!("{file}: {error}"))?;
-            progress.add(file.bytes);
-            if let Some(part) = position.advance(&increment) {
-                visit(&increment, &part)?;
-                self.reached_unix_millis = part
-                    .unix_millis(&increment)
-                    .unwrap_or(file.name.unix_millis);
-            }
-            if position.is_reached() {
-                break;
-            }
-        }
-        self.reached.revision = position.end()?;
+        let files = self.plan.files().into_iter().flat_map(|(_, after)| after);
+        let mut progress = progress("applying the archive", files.map(|it| it.bytes).sum());
+        let mut visit = |changes: &[Change], bytes| visit(changes).map(|()| progress.add(bytes));
+        let followed = self
+            .plan
+            .follow(&self.source.repository, &self.base, &mut visit);
+        let followed = self.source.runtime.block_on(followed);
+        print_warnings(&mut self.plan);
+        let Reached { point, unix_millis } = followed?;
+        (self.reached, self.reached_unix_millis) = (point, unix_millis);
         Ok(())
     }
 }
 
-fn no_backup(timeline: &Timeline, moment: RestoreGoal) -> anyhow::Error {
-    anyhow!("no intact backup leads to {moment}: choose a restorable state\n{timeline}")
-}
-
 /// Downloads a snapshot to a file that is deleted when it is closed.
-fn download(source: &Backups, full: &Backup) -> Result<(File, Description), FetchError> {
+fn download(source: &Backups, full: &Backup) -> Result<Base, FetchError> {
     eprintln!("reading the backup {full}, taken at {}", taken_at(full));
     let Backups {
         runtime,
@@ -298,8 +145,15 @@ fn download(source: &Backups, full: &Backup) -> Result<(File, Description), Fetc
     let path = scratch.path().join("snapshot");
     let mut received = progress("downloading", full.bytes);
     runtime.block_on(repository.fetch(full, &path, &mut |bytes| received.reach(bytes)))?;
-    let file = open_checked(&path, full).map_err(|error| FetchError::Damaged(error.to_string()))?;
-    Ok((file, description))
+    let file = open_checked(&path, full).map_err(|error| match error.is::<NoSpace>() {
+        true => FetchError::Local(error.to_string()),
+        false => FetchError::Damaged(error.to_string()),
+    })?;
+    Ok(Base {
+        backup: full.clone(),
+        description,
+        file,
+    })
 }
 
 /// Opens a downloaded snapshot, and checks its SHA-256 and its origin.
@@ -308,7 +162,7 @@ fn open_checked(path: &Path, full: &Backup) -> anyhow::Result<File> {
     let file = File::open(path)?;
     file.check()?;
     let point = snapshot::origin(&file)?.map(|origin| origin.point);
-    match full.name.is_legacy() || point == Some(full.name.point()) {
+    match full.name.restore_point().is_none() || point == Some(full.name.point()) {
         true => Ok(file),
         false => Err(anyhow!("damaged: its content doesn't match its name")),
     }

@@ -46,15 +46,20 @@ impl Backups {
         scope: &Scope,
         moment: Option<RestoreGoal>,
     ) -> anyhow::Result<RestorePlan> {
-        let target = self.runtime.block_on(RestorePlan::find(
+        let mut target = self.runtime.block_on(RestorePlan::find(
             &self.repository,
             &self.catalog,
             scope,
             moment,
         ))?;
-        for warning in &target.warnings {
-            eprintln!("warning: {warning}");
-        }
+        print_warnings(&mut target);
         Ok(target)
+    }
+}
+
+/// Prints the warnings that a plan has collected since the last call.
+pub fn print_warnings(plan: &mut RestorePlan) {
+    for warning in plan.warnings.drain(..) {
+        eprintln!("warning: {warning}");
     }
 }

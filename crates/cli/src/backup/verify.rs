@@ -4,7 +4,7 @@ use super::{Backups, IdentityFlag, Recovery, TimelineFlag, location, recovery::h
 use crate::{failure::Failure, print::length};
 use anyhow::anyhow;
 use clap::Args;
-use sternpost_backup::{Description, PlannedState, RestoreGoal, RestorePlan, Scope, Timeline};
+use sternpost_backup::{Backup, Description, RestorePlan, Scope, Timeline};
 use sternpost_storage::{Importer, StorageOptions};
 
 /// Check that the backups and the archive can be restored
@@ -68,23 +68,16 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> anyhow::Result<Stri
         timeline: Some(timeline.id),
         ..source.scope.clone()
     };
-    let RestorePlan { goal: latest, .. } = source.target(&scope, None)?;
+    let latest = source.target(&scope, None)?;
     let mut report = String::new();
     for (number, full) in timeline.fulls.iter().enumerate() {
         let next = timeline.fulls.get(number + 1);
         let end = next.map_or(u64::MAX, |next| next.backup.name.index);
         let index = timeline.reach(full.backup.name.index, end);
         // Another backup must not stand in for this one.
-        let alone = Timeline {
-            fulls: vec![full.clone()],
-            ..timeline.clone()
-        };
-        let recovery = Recovery::of(
-            source,
-            alone,
-            PlannedState::Index(index),
-            RestoreGoal::Point(timeline.point(index)),
-        );
+        let mut alone = timeline.clone();
+        alone.fulls = vec![full.clone()];
+        let recovery = Recovery::of(source, RestorePlan::at(alone, index));
         let recovery =
             recovery.map_err(|error| anyhow!("{} can't be restored: {error}", full.backup))?;
         report += &replay(
@@ -92,11 +85,9 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> anyhow::Result<Stri
             next.filter(|_| index == end).map(|next| &next.description),
         )?;
     }
-    if matches!(latest, PlannedState::Legacy(_)) {
-        report += &replay(
-            Recovery::of(source, timeline.clone(), latest, RestoreGoal::Latest)?,
-            None,
-        )?;
+    let is_verified = |base: &Backup| timeline.fulls.iter().any(|it| it.backup == *base);
+    if !latest.files().is_some_and(|(base, _)| is_verified(base)) {
+        report += &replay(Recovery::of(source, latest)?, None)?;
     }
     eprintln!("{timeline}");
     Ok(report)
@@ -107,9 +98,7 @@ fn replay(mut recovery: Recovery<'_>, next: Option<&Description>) -> anyhow::Res
     let dir = scratch()?;
     let mut store = Importer::create(&StorageOptions::for_import(dir.path()))?;
     let compactions = recovery.restore(&mut store)?;
-    let Recovery {
-        full, description, ..
-    } = &recovery;
+    let (full, description) = (&recovery.base.backup, &recovery.base.description);
     if let Some(next) = next {
         let checked = next.check(hash_kv(&mut store, compactions)?);
         checked.map_err(|error| {

@@ -50,6 +50,21 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
             found.extend(certificate(name, &what, ends));
         }
     }
+    found.extend(backups(facts));
+    found
+}
+
+fn backups(facts: &Facts<'_>) -> Vec<Finding> {
+    let (name, metrics) = (facts.name, &facts.now.metrics);
+    let mut found = Vec::new();
+    if metrics.sum("sternpost_backup_location_suspect") > 0. {
+        found.push(warning(
+            "backup-location",
+            name,
+            "The backup directory is on the member's own disk, or its path is probably a mistake.",
+            "Mount the backup volume, or correct --sternpost-backup-url as the member's log says. If the directory is right, create the file .sternpost-local in it.",
+        ));
+    }
     if metrics.sum("sternpost_backup_failing_since_timestamp_seconds") > 0. {
         found.push(critical(
             "backups-fail",

@@ -49,6 +49,11 @@ impl World {
             (preload::VARIABLE.to_owned(), clock.to_owned()),
             ("STERNPOST_CLOCK".to_owned(), dir.path().join("clock")),
             ("ETCD_STERNPOST_BACKUP_URL".to_owned(), url.clone()),
+            // Manual backups stay uncompressed, so these timelines have both kinds.
+            (
+                "ETCD_STERNPOST_BACKUP_COMPRESS".to_owned(),
+                (seed % 2).to_string().into(),
+            ),
         ];
         let members = if seed.is_multiple_of(THREE_MEMBERS_EVERY) {
             3

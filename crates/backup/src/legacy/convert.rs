@@ -1,24 +1,58 @@
-//! Applies increments of format 1 to a store that was built from a full backup.
+//! Converts increments of format 1 to the changes that a restore applies.
 
-use crate::goal::RestoreGoal;
+use super::RestoreSet;
+use crate::{Base, Change, Reached, Repository, RestoreGoal, route::Visit};
 use anyhow::anyhow;
+use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, pin::pin};
 use sternpost_datadir::snapshot;
 use sternpost_proto::{
-    internal::{ArchivedRow, Increment},
+    internal::{ArchivedLease, ArchivedRow, EntryChanges, Increment},
     mvccpb::KeyValue,
 };
-use sternpost_storage::{Fault, Importer, LeaseId, LeaseInfo};
+use sternpost_storage::LeaseInfo;
 
 /// The TTL assumed for a lease that was granted and ended within one increment, so that its real
 /// TTL was never archived. If the restore's target lies between the grant and the end, the lease's
 /// keys are restored and must still expire.
 const SHORT_TTL_SECS: i64 = 60;
 
+impl RestoreSet {
+    /// Calls `visit` on the changes that lead from `base` to `moment`.
+    pub async fn follow(
+        &self,
+        repository: &Repository,
+        base: &Base,
+        moment: RestoreGoal,
+        visit: &mut Visit<'_>,
+    ) -> anyhow::Result<Reached> {
+        let mut reached = base.state();
+        let mut position =
+            Position::new(moment, reached.point.revision, base.description.history_id);
+        let mut converter = Converter::new(&snapshot::leases(&base.file)?);
+        let downloads = repository.increments(self.increments.clone());
+        let mut downloads = pin!(stream::iter(&self.increments).zip(downloads));
+        while !position.is_reached()
+            && let Some((file, increment)) = downloads.next().await
+        {
+            let increment = increment.map_err(|error| anyhow!("{file}: {error}"))?;
+            if let Some(part) = position.advance(&increment) {
+                visit(&converter.convert(&increment, part)?, file.bytes)?;
+                reached.unix_millis = part
+                    .unix_millis(&increment)
+                    .unwrap_or(file.name.unix_millis);
+            }
+        }
+        reached.point.revision = position.end()?;
+        visit(&converter.finish(), 0)?;
+        Ok(reached)
+    }
+}
+
 /// Tracks how far a restore has advanced through the history after a full backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+struct Position {
     moment: RestoreGoal,
     revision: i64,
     /// The ID of the history (sequence of revisions) that the full backup belongs to, if it is
@@ -36,15 +70,14 @@ pub struct Position {
 
 /// The range of revisions to apply from an increment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RevisionRange {
+struct RevisionRange {
     first: i64,
     last: i64,
 }
 
 impl Position {
     /// Starts at `revision`, the last revision of a full backup.
-    #[must_use]
-    pub fn new(moment: RestoreGoal, revision: i64, history: Option<u64>) -> Self {
+    fn new(moment: RestoreGoal, revision: i64, history: Option<u64>) -> Self {
         Self {
             moment,
             revision,
@@ -57,14 +90,13 @@ impl Position {
     }
 
     /// Whether the target has been reached, so that no further increment is needed.
-    #[must_use]
-    pub fn is_reached(&self) -> bool {
+    fn is_reached(&self) -> bool {
         self.is_reached
     }
 
     /// Advances to the end of an increment, or to the target if that comes first. Returns `None` if
     /// the increment does not continue this history.
-    pub fn advance(&mut self, increment: &Increment) -> Option<RevisionRange> {
+    fn advance(&mut self, increment: &Increment) -> Option<RevisionRange> {
         let is_next = increment.first_revision <= self.revision + 1;
         let is_same = self.history.is_none_or(|own| own == increment.history_id);
         self.has_gap |= !self.is_reached && !is_next && self.history == Some(increment.history_id);
@@ -86,7 +118,7 @@ impl Position {
 
     /// Returns the revision that was reached. Fails if the archive has a gap, or if it ends before
     /// the requested revision.
-    pub fn end(&self) -> anyhow::Result<i64> {
+    fn end(&self) -> anyhow::Result<i64> {
         match self.moment {
             _ if self.is_ambiguous => Err(anyhow!(
                 "several histories may continue this backup, which names none: append the name of a backup to the URL"
@@ -106,8 +138,7 @@ impl Position {
 
 impl RevisionRange {
     /// When the cluster had the last revision of this range.
-    #[must_use]
-    pub fn unix_millis(&self, increment: &Increment) -> Option<i64> {
+    fn unix_millis(&self, increment: &Increment) -> Option<i64> {
         Some(
             increment
                 .times
@@ -118,7 +149,7 @@ impl RevisionRange {
     }
 
     /// The rows of `increment` whose revisions are in this range.
-    pub fn rows<'i>(&self, increment: &'i Increment) -> impl Iterator<Item = &'i ArchivedRow> {
+    fn rows<'i>(&self, increment: &'i Increment) -> impl Iterator<Item = &'i ArchivedRow> {
         let Self { first, last } = *self;
         let is_in = move |row: &&ArchivedRow| {
             let main = row.key.first_chunk().map(|main| i64::from_be_bytes(*main));
@@ -128,75 +159,75 @@ impl RevisionRange {
     }
 }
 
-/// Applies increments to a store, and tracks the store's leases.
-#[derive(Debug, Default)]
-pub struct Replay {
+/// Converts the increments that follow one full backup, and tracks the leases.
+#[derive(Debug)]
+struct Converter {
     leases: BTreeSet<i64>,
-    /// Leases that have ended. `finish` removes them from the store, unless they still have keys.
+    /// Leases that have ended. Their keys may be deleted only by a later increment.
     ended: BTreeSet<i64>,
 }
 
-impl Replay {
+impl Converter {
     /// Starts with the leases of the full backup.
-    #[must_use]
-    pub fn new(leases: &[LeaseInfo]) -> Self {
+    fn new(leases: &[LeaseInfo]) -> Self {
         Self {
             leases: leases.iter().map(|lease| lease.id.0).collect(),
             ended: BTreeSet::new(),
         }
     }
 
-    /// Applies the revisions in `part` of an increment, and the increment's lease and auth changes.
-    pub fn apply(
+    /// The revisions in `part` of an increment, and the increment's lease and auth changes.
+    fn convert(
         &mut self,
         increment: &Increment,
         part: RevisionRange,
-        store: &mut Importer,
-    ) -> anyhow::Result<()> {
-        if let Some(changes) = &increment.leases {
-            if changes.complete {
-                self.ended.append(&mut self.leases.clone());
+    ) -> anyhow::Result<Vec<Change>> {
+        let mut changes = Vec::new();
+        if let Some(leases) = &increment.leases {
+            if leases.complete {
+                self.ended.extend(&self.leases);
             }
-            self.ended.extend(&changes.ended);
-            for lease in &changes.granted {
+            self.ended.extend(&leases.ended);
+            for lease in &leases.granted {
                 self.ended.remove(&lease.id);
-                self.grant(lease.id, lease.ttl_secs, store)?;
+                changes.push(self.grant(lease.id, lease.ttl_secs));
             }
         }
         for row in part.rows(increment) {
             let lease = KeyValue::decode(row.value.clone())?.lease;
             if lease != 0 && !self.leases.contains(&lease) {
                 self.ended.insert(lease);
-                self.grant(lease, SHORT_TTL_SECS, store)?;
+                changes.push(self.grant(lease, SHORT_TTL_SECS));
             }
-            store.history_row(&row.key, &row.value)?;
+            changes.push(Change::Row(row.clone()));
         }
-        match &increment.auth {
-            // Auth changes aren't ordered relative to key changes, so apply them only if the
-            // restore includes the end of this increment.
-            Some(rows) if part.last == increment.last_revision => {
-                snapshot::import_auth_rows(rows, store)
-            }
-            _ => Ok(()),
+        // Auth changes aren't ordered relative to key changes, so apply them only if the restore
+        // includes the end of this increment.
+        if part.last == increment.last_revision {
+            changes.extend(increment.auth.clone().map(Change::AllAuth));
         }
+        Ok(changes)
     }
 
-    fn grant(&mut self, id: i64, ttl_secs: i64, store: &mut Importer) -> Result<(), Fault> {
+    fn grant(&mut self, id: i64, ttl_secs: i64) -> Change {
         self.leases.insert(id);
-        store.lease(LeaseInfo {
-            id: LeaseId(id),
-            ttl_secs,
-            remaining_secs: 0,
-            granted_index: 0,
-        })
+        Change::Entry(Box::new(EntryChanges {
+            leases: vec![ArchivedLease {
+                id,
+                ttl_secs,
+                remaining_secs: 0,
+            }],
+            ..EntryChanges::default()
+        }))
     }
 
-    /// Removes the leases that have ended.
-    pub fn finish(self, store: &mut Importer) -> anyhow::Result<()> {
-        for id in self.ended.intersection(&self.leases) {
-            store.end_lease(LeaseId(*id))?;
-        }
-        Ok(())
+    /// The removal of the leases that have ended.
+    fn finish(self) -> Vec<Change> {
+        self.ended
+            .intersection(&self.leases)
+            .copied()
+            .map(Change::EndUnusedLease)
+            .collect()
     }
 }
 

@@ -1,11 +1,8 @@
 use super::*;
-use crate::increment::checksum;
+use crate::{Replay, increment::checksum};
 use bytes::Bytes;
-use sternpost_proto::{
-    etcdserverpb::RangeRequest,
-    internal::{ArchivedLease, LeaseChanges},
-};
-use sternpost_storage::StorageOptions;
+use sternpost_proto::{etcdserverpb::RangeRequest, internal::LeaseChanges};
+use sternpost_storage::{Importer, StorageOptions};
 
 const HISTORY: u64 = 9;
 
@@ -49,13 +46,18 @@ fn restored(moment: RestoreGoal, increments: &[Increment]) -> (Vec<String>, Vec<
     let dir = tempfile::tempdir().unwrap();
     let mut store = Importer::create(&StorageOptions::at(dir.path())).unwrap();
     let mut position = Position::new(moment, 1, None);
-    let mut replay = Replay::new(&[]);
+    let mut converter = Converter::new(&[]);
+    let mut replay = Replay::new(snapshot::Compactions {
+        finished: -1,
+        scheduled: -1,
+    });
     for increment in increments {
         if let Some(part) = position.advance(increment) {
-            replay.apply(increment, part, &mut store).unwrap();
+            let changes = converter.convert(increment, part).unwrap();
+            replay.apply(&changes, &mut store).unwrap();
         }
     }
-    replay.finish(&mut store).unwrap();
+    replay.apply(&converter.finish(), &mut store).unwrap();
     let view = store.view((-1, -1)).unwrap();
     let all = RangeRequest {
         key: Bytes::from_static(b"\0"),
