@@ -35,7 +35,7 @@ pub(super) fn put(txn: &mut WriteTxn<'_>, request: &pb::PutRequest) -> Result<Re
         return Err(Rejection::KeyNotFound.into());
     }
     if quota::has_any(txn)
-        && let Some(rule) = quota::exceeded(txn, &[Write::Put(request)])?
+        && let Some(rule) = quota::exceeded(txn, &[Write::Put(request)], 0)?
     {
         return Ok(Response::OverQuota(rule));
     }
@@ -83,7 +83,7 @@ fn read_old(txn: &WriteTxn<'_>, request: &pb::PutRequest) -> Result<Option<Old>,
         header: version.header,
         value: match values {
             Values::Load => Bytes::copy_from_slice(version.value),
-            Values::Skip => Bytes::new(),
+            Values::LeaseOnly | Values::Skip => Bytes::new(),
         },
     })
 }

@@ -25,7 +25,7 @@ pub(crate) fn get<T>(
     values: Values,
     take: impl FnOnce(Version<'_>) -> T,
 ) -> Result<Option<T>, Fault> {
-    if values == Values::Skip
+    if values != Values::Load
         && let Some(header) = read.cached_header(key)
     {
         let value = &[];
@@ -38,7 +38,7 @@ pub(crate) fn get<T>(
         result = rows::decode_current(key, row).map(|(header, value)| {
             let value = match (value, values) {
                 (CurrentValue::Inline(value), _) => value,
-                (CurrentValue::InLog, Values::Skip) => &[],
+                (CurrentValue::InLog, Values::Skip | Values::LeaseOnly) => &[],
                 (CurrentValue::InLog, Values::Load) => {
                     in_log = Some(header);
                     return None;
@@ -90,7 +90,7 @@ pub(super) fn visit_row(
     let (header, value) = rows::decode_current(key, row)?;
     let value = match (value, values) {
         (CurrentValue::Inline(value), _) => value,
-        (CurrentValue::InLog, Values::Skip) => &[],
+        (CurrentValue::InLog, Values::Skip | Values::LeaseOnly) => &[],
         (CurrentValue::InLog, Values::Load) => return from_log(read, key, header, visit)?,
     };
     visit(Version { key, header, value })

@@ -136,7 +136,7 @@ impl Source<'_> {
                 // Buffer the values only if they are needed for sorting or for the response.
                 kvs.push(match plan.values {
                     Values::Load => version,
-                    Values::Skip => plan.project(version),
+                    Values::LeaseOnly | Values::Skip => plan.project(version),
                 });
                 bytes += kvs.all.last().map_or(0, memory_bytes);
                 plan.prune(&mut kvs.all, &mut bytes);
@@ -208,7 +208,6 @@ struct Plan {
     kept_max: Option<usize>,
     values: Values,
     keys_only: bool,
-    keeps_lease: bool,
 }
 
 impl Plan {
@@ -231,9 +230,8 @@ impl Plan {
         let kept_max = limit
             .filter(|_| !needs_all_keys)
             .map(|limit| limit.saturating_add(1));
-        let keeps_lease = target == SortTarget::Value;
-        let values = if request.keys_only && !keeps_lease {
-            Values::Skip
+        let values = if request.keys_only && target != SortTarget::Value {
+            Values::LeaseOnly
         } else {
             Values::Load
         };
@@ -244,7 +242,6 @@ impl Plan {
             kept_max,
             values,
             keys_only: request.keys_only,
-            keeps_lease,
         }
     }
 
@@ -267,15 +264,11 @@ impl Plan {
         }
     }
 
-    /// Removes the fields that `keys_only` excludes. The lease is removed too, as in etcd, whose
-    /// index doesn't contain it. The lease is kept if the request sorts by value, because etcd then
-    /// reads the whole record.
+    /// Removes the value for `keys_only`. The lease stays, as before etcd 3.7
+    /// (docs/reference/compat.md).
     fn project<'v>(&self, mut version: Version<'v>) -> Version<'v> {
         if self.keys_only {
             version.value = &[];
-            if !self.keeps_lease {
-                version.header.lease = 0;
-            }
         }
         version
     }

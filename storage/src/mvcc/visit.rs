@@ -55,6 +55,9 @@ pub(crate) type Visit<'v> = dyn FnMut(Version<'_>) -> Result<ControlFlow<()>, Fa
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
     Load,
+    /// No values, but the lease of every version.
+    LeaseOnly,
+    /// No values, and no leases of old versions.
     Skip,
 }
 

@@ -77,7 +77,7 @@ impl RangeCursor {
             return Ok(Vec::new());
         }
         let values = if self.keys_only {
-            Values::Skip
+            Values::LeaseOnly
         } else {
             Values::Load
         };
@@ -90,10 +90,7 @@ impl RangeCursor {
         let mut bytes = 0;
         let source = self.view.source();
         read_ahead::walk(source, span, self.revision, values, left, &mut |version| {
-            let mut kv = copier.copy(&version, values);
-            if values == Values::Skip {
-                kv.lease = 0;
-            }
+            let kv = copier.copy(&version, values);
             bytes += kv.key.len() + kv.value.len();
             kvs.push(kv);
             let full = kvs.len() >= keys_max || bytes >= bytes_max;

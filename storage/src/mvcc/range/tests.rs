@@ -182,7 +182,7 @@ fn filters_come_after_the_count() {
 }
 
 #[test]
-fn keys_only_drops_the_lease_unless_sorted_by_value() {
+fn keys_only_keeps_the_lease() {
     let mut store = Store::memory();
     store.grant(7);
     store.put_lease("a", "1", 7);
@@ -195,7 +195,7 @@ fn keys_only_drops_the_lease_unless_sorted_by_value() {
             ..range_request("a", range_end)
         };
         let kv = store.view().range(&request).unwrap().kvs.remove(0);
-        assert_eq!((kv.value.len(), kv.lease, kv.version), (0, 0, 1));
+        assert_eq!((kv.value.len(), kv.lease, kv.version), (0, 7, 1));
         request.set_sort_target(SortTarget::Value);
         let kv = store.view().range(&request).unwrap().kvs.remove(0);
         assert_eq!((kv.value.len(), kv.lease), (0, 7));

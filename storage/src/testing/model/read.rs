@@ -129,10 +129,8 @@ impl Model {
             more = true;
         }
         if request.keys_only {
-            let keeps_lease = request.sort_target == pb::range_request::SortTarget::Value as i32;
             for kv in &mut kvs {
                 kv.value = Bytes::new();
-                kv.lease = if keeps_lease { kv.lease } else { 0 };
             }
         }
         Ok(pb::RangeResponse {
