@@ -2,7 +2,7 @@
 //! the connection comes from. The certificate must contain that address, or a DNS name that
 //! resolves to it.
 
-use super::names::Names;
+use super::{dns, names::Names};
 use anyhow::{anyhow, bail};
 use socket2::SockAddr;
 use std::{
@@ -43,15 +43,36 @@ fn resolves_to(hosts: &[String], caller: IpAddr) -> bool {
             .any(|at| at == caller)
     };
     let (wild, plain): (Vec<_>, Vec<_>) = hosts.iter().partition(|host| host.starts_with("*."));
+    let matches = |name: String| {
+        let name = name.strip_suffix('.').unwrap_or(&name);
+        // As in etcd, the wildcard matches any number of labels here.
+        wild.iter().any(|host| name.ends_with(&host[1..])) || hosts.iter().any(|h| h == name)
+    };
     plain.into_iter().any(has_caller_ip)
-        || reverse_lookup(caller).is_some_and(|name| {
-            let name = name.strip_suffix('.').unwrap_or(&name);
-            // As in etcd, the wildcard matches any number of labels here.
-            wild.iter().any(|host| name.ends_with(&host[1..])) || hosts.iter().any(|h| h == name)
-        })
+        || reverse_lookup(caller)
+            .is_some_and(|first| matches(first) || all_names(caller).into_iter().any(matches))
 }
 
-/// Reverse lookup of an address.
+/// The names of an address as Go finds them: in the hosts file, and otherwise in DNS. A pod has one
+/// for each of its Services.
+fn all_names(address: IpAddr) -> Vec<String> {
+    let file = std::fs::read("/etc/hosts").unwrap_or_default();
+    let names = names_in_hosts(&String::from_utf8_lossy(&file), address);
+    match names.is_empty() {
+        true => dns::lookup_ptr(address),
+        false => names,
+    }
+}
+
+fn names_in_hosts(file: &str, address: IpAddr) -> Vec<String> {
+    let lines = file.lines().filter_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        (words.next()?.parse() == Ok(address)).then_some(words)
+    });
+    lines.flatten().map(str::to_owned).collect()
+}
+
+/// The first name of an address, from any source that `nsswitch.conf` lists.
 #[expect(unsafe_code, reason = "only libc has the system's resolver")]
 fn reverse_lookup(address: IpAddr) -> Option<String> {
     let address = SockAddr::from(SocketAddr::new(address, 0));
@@ -95,5 +116,12 @@ mod tests {
             let checked = check(&names, caller.parse().unwrap()).await;
             assert_eq!(checked.is_ok(), expected, "{names:?} {caller}: {checked:?}");
         }
+    }
+
+    #[test]
+    fn an_address_has_all_its_names_in_the_hosts_file() {
+        let file = "10.0.0.1 a\ta.x # c\n\n10.0.0.11 d\n#10.0.0.1 e\n10.0.0.1 b";
+        let names = names_in_hosts(file, "10.0.0.1".parse().unwrap());
+        assert_eq!(names, ["a", "a.x", "b"]);
     }
 }

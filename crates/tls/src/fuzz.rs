@@ -2,6 +2,7 @@
 
 use super::{
     bundle::Bundle,
+    dns,
     identity::identity,
     names::Names,
     revoked::Revoked,
@@ -19,9 +20,10 @@ use rustls::{
 };
 use std::sync::{Arc, LazyLock};
 
-/// Uses the input as a TLS record, as a DER file, as the content of a PEM file, and as a client's
-/// certificate.
+/// Uses the input as a TLS record, as a DER file, as the content of a PEM file, as a client's
+/// certificate, and as the DNS response about that client.
 pub fn fuzz_certificates(data: &[u8]) {
+    let _ = (dns::parse_srv(data), dns::parse_ptr(data));
     let mut record = data.to_vec();
     if mask(&mut record) {
         assert_eq!(

@@ -12,7 +12,7 @@
 //!   file, `state` builds the rustls configuration from all of them, and `reloader` provides the
 //!   current configuration.
 //! - Verification: `verifiers` decides whether to accept a certificate, `x509` verifies its chain,
-//!   `names` and `address` compare its names.
+//!   `names` and `address` compare its names. `dns` looks up records, also for discovery.
 //! - Handshakes: `incoming` and `outgoing` perform them on the threads that `thread` provides.
 //!   `movable` then moves the socket to the thread that uses it. `dial` opens TCP connections.
 //! - Server names: `sni` makes rustls accept names that etcd accepts but rustls would reject.
@@ -20,6 +20,7 @@
 mod address;
 mod bundle;
 mod dial;
+pub mod dns;
 mod expiry;
 mod fetch;
 #[cfg(any(test, feature = "testing"))]

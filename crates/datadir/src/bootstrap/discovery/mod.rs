@@ -4,7 +4,6 @@
 //! (`--discovery-srv`). In the module `registry`, the members register in another etcd cluster,
 //! called the discovery service (`--discovery-token`).
 
-mod dns;
 mod registry;
 mod service;
 mod srv;

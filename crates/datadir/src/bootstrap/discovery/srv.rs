@@ -1,6 +1,5 @@
 //! `--discovery-srv`: reads the initial members from a domain's SRV records.
 
-use super::dns::{self, SrvTarget};
 use anyhow::{anyhow, bail};
 use std::{
     collections::BTreeSet,
@@ -8,6 +7,7 @@ use std::{
     net::{SocketAddr, ToSocketAddrs as _},
 };
 use sternpost_config::{Config, InitialPeer, Url, join_urls};
+use sternpost_tls::dns::{self, SrvTarget};
 
 /// Each peer URL scheme, with the SRV service name that lists the members using it.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];

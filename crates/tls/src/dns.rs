@@ -1,12 +1,12 @@
-//! Looks up SRV records through the system's resolver, so that `/etc/resolv.conf` applies. The
-//! parser treats the response as untrusted.
+//! Looks up SRV and PTR records through the system's resolver, so that `/etc/resolv.conf` applies.
+//! The parser treats the response as untrusted.
 //!
 //! A resolver crate would cost more than it saves: `hickory-resolver` 0.26 adds 42 crates to the
 //! server, even without TLS and DNSSEC.
 
 #![expect(unsafe_code, reason = "only libc has the system's resolver")]
 
-use std::{ffi::CString, io};
+use std::{ffi::CString, io, net::IpAddr};
 
 /// The target of an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,7 @@ const ANSWER_MAX: usize = 65_535;
 /// name.
 const NAME_MAX: usize = 255;
 const CLASS_INTERNET: u16 = 1;
+const TYPE_PTR: u16 = 12;
 const TYPE_SRV: u16 = 33;
 const HEADER_BYTES: usize = 12;
 
@@ -40,6 +41,34 @@ unsafe extern "C" {
 /// Returns the targets of the SRV records of `name`, such as `_etcd-server._tcp.example.com`.
 /// Blocks until the system's resolver returns.
 pub fn lookup_srv(name: &str) -> io::Result<Vec<SrvTarget>> {
+    parse_srv(&query(name, TYPE_SRV)?).ok_or_else(|| {
+        let why = format!("lookup {name}: the DNS server's response is malformed");
+        io::Error::new(io::ErrorKind::InvalidData, why)
+    })
+}
+
+/// Returns the names in all PTR records of an address; none if the lookup fails. Blocks like
+/// [`lookup_srv`].
+pub(crate) fn lookup_ptr(address: IpAddr) -> Vec<String> {
+    parse_ptr(&query(&ptr_name(address), TYPE_PTR).unwrap_or_default())
+}
+
+/// The final dot keeps the resolver from appending search domains.
+fn ptr_name(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => {
+            let [a, b, c, d] = address.octets();
+            format!("{d}.{c}.{b}.{a}.in-addr.arpa.")
+        }
+        IpAddr::V6(address) => {
+            let digits = format!("{:032x}", address.to_bits());
+            let labels: String = digits.chars().rev().flat_map(|it| [it, '.']).collect();
+            labels + "ip6.arpa."
+        }
+    }
+}
+
+fn query(name: &str, kind: u16) -> io::Result<Vec<u8>> {
     let text = CString::new(name).map_err(|_| io::ErrorKind::InvalidInput)?;
     let mut answer = vec![0; ANSWER_MAX];
     // SAFETY: the name is NUL-terminated, and the buffer has the length that is passed. The
@@ -48,7 +77,7 @@ pub fn lookup_srv(name: &str) -> io::Result<Vec<SrvTarget>> {
         res_search(
             text.as_ptr(),
             CLASS_INTERNET.into(),
-            TYPE_SRV.into(),
+            kind.into(),
             answer.as_mut_ptr(),
             libc::c_int::from(u16::MAX),
         )
@@ -60,33 +89,44 @@ pub fn lookup_srv(name: &str) -> io::Result<Vec<SrvTarget>> {
         ));
     };
     answer.truncate(length);
-    parse(&answer).ok_or_else(|| {
-        let why = format!("lookup {name}: the DNS server's response is malformed");
-        io::Error::new(io::ErrorKind::InvalidData, why)
-    })
+    Ok(answer)
 }
 
 /// Parses the SRV records of a response; `None` if it is truncated or malformed.
-fn parse(answer: &[u8]) -> Option<Vec<SrvTarget>> {
+pub(crate) fn parse_srv(answer: &[u8]) -> Option<Vec<SrvTarget>> {
+    let target = |data: usize| {
+        // Skip priority and weight.
+        let port = number(answer, data + 4)?;
+        let host = name(answer, data + 6)?.0;
+        Some(SrvTarget { host, port })
+    };
+    records(answer, TYPE_SRV)?.into_iter().map(target).collect()
+}
+
+/// Parses the PTR records of a response. As in Go, an invalid name doesn't hide the others.
+pub(crate) fn parse_ptr(answer: &[u8]) -> Vec<String> {
+    let all = records(answer, TYPE_PTR).into_iter().flatten();
+    all.filter_map(|data| Some(name(answer, data)?.0)).collect()
+}
+
+/// Returns the position of the data of each record of the type `wanted`.
+fn records(answer: &[u8], wanted: u16) -> Option<Vec<usize>> {
     let (questions, records) = (number(answer, 4)?, number(answer, 6)?);
     let mut at = HEADER_BYTES;
     for _ in 0..questions {
         at = name(answer, at)?.1 + 4;
     }
-    let mut targets = Vec::new();
+    let mut found = Vec::new();
     for _ in 0..records {
         at = name(answer, at)?.1;
         let (kind, length) = (number(answer, at)?, number(answer, at + 8)?);
         let data = at + 10;
         at = data + usize::from(length);
-        if kind == TYPE_SRV {
-            // Skip priority and weight.
-            let port = number(answer, data + 4)?;
-            let host = name(answer, data + 6)?.0;
-            targets.push(SrvTarget { host, port });
+        if kind == wanted {
+            found.push(data);
         }
     }
-    Some(targets)
+    Some(found)
 }
 
 fn number(answer: &[u8], at: usize) -> Option<u16> {
@@ -149,22 +189,41 @@ mod tests {
             host: "a.x".to_owned(),
             port: 2380,
         };
-        assert_eq!(parse(&answer()), Some(vec![target]));
+        assert_eq!(parse_srv(&answer()), Some(vec![target]));
     }
 
     #[test]
     fn truncated_or_looping_response_is_refused() {
         let whole = answer();
         for length in 0..whole.len() {
-            assert_eq!(parse(&whole[..length]), None, "{length} bytes");
+            assert_eq!(parse_srv(&whole[..length]), None, "{length} bytes");
         }
         let mut circle = whole.clone();
         let last = circle.len() - 1;
         // The target points to itself.
         circle[last] = u8::try_from(last - 3).unwrap();
-        assert_eq!(parse(&circle), None);
+        assert_eq!(parse_srv(&circle), None);
         let mut strange = whole;
         strange[last - 2] = b'/';
-        assert_eq!(parse(&strange), None);
+        assert_eq!(parse_srv(&strange), None);
+    }
+
+    #[test]
+    fn every_valid_reverse_name_is_read() {
+        let mut answer = answer();
+        for label in *b"a/b" {
+            answer[7] += 1;
+            answer.extend(b"\xc0\x0c\x00\x0c\x00\x01\x00\x00\x00\x3c\x00\x04");
+            answer.extend([1, label, 0xc0, 0x17]);
+        }
+        assert_eq!(parse_ptr(&answer), ["a.x", "b.x"]);
+    }
+
+    #[test]
+    fn addresses_are_reversed() {
+        let name = |address: &str| ptr_name(address.parse().unwrap());
+        assert_eq!(name("10.0.2.31"), "31.2.0.10.in-addr.arpa.");
+        let zeros = "0.".repeat(28);
+        assert_eq!(name("fd00::1a"), format!("a.1.{zeros}d.f.ip6.arpa."));
     }
 }
