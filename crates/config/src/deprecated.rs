@@ -15,7 +15,7 @@ pub enum DeprecatedFlag {
     Refused(&'static str),
 }
 
-const RENAMED: [(&str, &str); 18] = [
+const RENAMED: [(&str, &str); 19] = [
     // A Sternpost flag that had another name in earlier versions.
     ("sternpost-patrol-rate", "sternpost-scrub-rate"),
     (
@@ -75,6 +75,11 @@ const RENAMED: [(&str, &str); 18] = [
     ("experimental-memory-mlock", "memory-mlock"),
     (
         "experimental-snapshot-catchup-entries",
+        "snapshot-catchup-entries",
+    ),
+    // The spelling in config files.
+    (
+        "experimental-snapshot-catch-up-entries",
         "snapshot-catchup-entries",
     ),
 ];

@@ -32,8 +32,9 @@ pub struct Gate {
 }
 
 /// Gates that have no effect, because Sternpost lacks the part of etcd that they control.
-const WITHOUT_EFFECT: [&str; 4] = [
+const WITHOUT_EFFECT: [&str; 5] = [
     "FastLeaseKeepAlive",
+    "NonBlockingDefrag",
     "PriorityRequest",
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
@@ -49,7 +50,7 @@ const fn gate(name: &'static str, stage: Stage, default: bool) -> Gate {
 
 /// The number of gates. It is written as a literal, because a type that refers to `GATES.len()`
 /// causes a compiler cycle error in a clean build.
-const GATES_COUNT: usize = 9;
+const GATES_COUNT: usize = 10;
 
 /// All gates. Unlike in etcd, LeaseCheckpoint is on by default (see docs/reference/compat.md).
 pub const GATES: [Gate; GATES_COUNT] = [
@@ -58,6 +59,8 @@ pub const GATES: [Gate; GATES_COUNT] = [
     gate("InitialCorruptCheck", Stage::Alpha, false),
     gate("LeaseCheckpoint", Stage::Alpha, true),
     gate("LeaseCheckpointPersist", Stage::Alpha, true),
+    // From etcd 3.8. Sternpost's defragmentation never blocks.
+    gate("NonBlockingDefrag", Stage::Beta, true),
     gate("PriorityRequest", Stage::Alpha, false),
     gate("SetMemberLocalAddr", Stage::Alpha, false),
     gate("StopGRPCServiceOnDefrag", Stage::Alpha, false),
@@ -158,7 +161,7 @@ mod tests {
         assert!(
             features
                 .without_effect()
-                .eq(["TxnModeWriteWithSharedBuffer"])
+                .eq(["NonBlockingDefrag", "TxnModeWriteWithSharedBuffer"])
         );
         assert!(
             !Features::parse("LeaseCheckpoint=false")

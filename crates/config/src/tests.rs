@@ -41,6 +41,22 @@ fn no_flag_of_an_earlier_version_is_missing() {
 }
 
 #[test]
+fn settings_of_other_etcd_versions_are_accepted() {
+    for (flag, has_warning) in [
+        ("--logger=capnslog", true),
+        ("--discovery-fallback=proxy", true),
+        ("--experimental-snapshot-catch-up-entries=9", true),
+        ("--feature-gates=NonBlockingDefrag=true", false),
+        ("--feature-gates=NonBlockingDefrag=false", true),
+    ] {
+        let notices = given(flag, &[]).unwrap().notices;
+        let name = flag.split('=').next().unwrap();
+        let is_named = notices.iter().any(|it| it.text.contains(name));
+        assert_eq!(is_named, has_warning, "{flag}");
+    }
+}
+
+#[test]
 fn flags_accept_go_syntax_variants() {
     for line in [
         "-name m1 --pre-vote=false",
@@ -143,7 +159,6 @@ fn inconsistent_flags_get_one_line_and_code_1() {
             "--log-format=xml",
             "--log-format: unknown log format: xml, supported values json, console",
         ),
-        ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
         (
             "--auto-compaction-mode=foo",
             "--auto-compaction-mode: unknown auto-compaction-mode \"foo\"",
@@ -151,10 +166,6 @@ fn inconsistent_flags_get_one_line_and_code_1() {
         (
             "--auto-compaction-retention=x",
             "--auto-compaction-retention: error parsing CompactionRetention: time: invalid duration \"x\"",
-        ),
-        (
-            "--discovery-fallback=proxy",
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
         ),
         (
             "--discovery-token=a",
