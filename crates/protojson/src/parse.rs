@@ -1,4 +1,7 @@
 //! Converts a JSON value to a message in protobuf's wire format.
+//!
+//! The rules are those of Go's `protojson`, with three additions that etcd 3.4 and 3.5 accept: `null`
+//! for any message, several fields of a oneof, and bytes as an array of numbers.
 
 use super::{
     go::JsonError,
@@ -51,6 +54,9 @@ impl<'a> Parser<'a, '_> {
         if self.depth == DEPTH_MAX {
             return Err(JsonError::of_proto("exceeded max recursion depth"));
         }
+        if self.lexer.peek() == Some(b'n') {
+            return self.lexer.skip();
+        }
         self.expect(&Is::ObjectOpen)?;
         self.depth += 1;
         let fields = self.schema.fields(id);
@@ -67,7 +73,7 @@ impl<'a> Parser<'a, '_> {
                 continue;
             };
             if seen & 1 << index != 0 {
-                return Err(self.wrong(&token, "duplicate field ", ""));
+                return Err(self.wrong(&token, "duplicate field "));
             }
             seen |= 1 << index;
             if self.lexer.peek() == Some(b'n') {
@@ -75,14 +81,17 @@ impl<'a> Parser<'a, '_> {
                 continue;
             }
             let field = &fields[index];
-            if let Some(oneof) = &field.oneof {
-                if chosen & 1 << oneof.index != 0 {
-                    let rest = format!(", oneof {} is already set", oneof.full_name);
-                    return Err(self.wrong(&token, "error parsing ", &rest));
-                }
-                chosen |= 1 << oneof.index;
-            }
+            let start = self.target.len();
             self.field(field)?;
+            // Of a oneof, the field that is declared last counts. The decoder takes the last one
+            // that is written.
+            if field.oneof.is_some() {
+                let wins = |at: usize| chosen & 1 << at != 0 && fields[at].oneof == field.oneof;
+                if (index..fields.len()).any(wins) {
+                    self.target.truncate(start);
+                }
+                chosen |= 1 << index;
+            }
         }
         self.depth -= 1;
         Ok(())
@@ -112,7 +121,11 @@ impl<'a> Parser<'a, '_> {
         let token = self.lexer.next()?;
         // In a oneof or a repeated field, a zero value is not the same as an absent one.
         let is_kept = field.is_repeated || field.oneof.is_some();
-        match self.scalar(&token, field.kind) {
+        let scalar = match (field.kind, &token.kind) {
+            (Kind::Bytes, Is::ArrayOpen) => self.byte_array(),
+            _ => self.scalar(&token, field.kind),
+        };
+        match scalar {
             Some(Scalar::Number(number)) if number != 0 || is_kept => {
                 encode_key(field.number, WireType::Varint, self.target);
                 encode_varint(number, self.target);
@@ -126,10 +139,23 @@ impl<'a> Parser<'a, '_> {
             None => {
                 let kind = name_of(field.kind);
                 let before = format!("invalid value for {kind} field {}: ", field.json_name);
-                return Err(self.wrong(&token, &before, ""));
+                return Err(self.wrong(&token, &before));
             }
         }
         Ok(())
+    }
+
+    /// Reads the rest of an array of numbers; `None` if it has anything but bytes.
+    fn byte_array(&mut self) -> Option<Scalar<'static>> {
+        let mut bytes = Vec::new();
+        loop {
+            let token = self.lexer.next().ok()?;
+            match token.kind {
+                Is::ArrayClose => return Some(Scalar::Bytes(bytes.into())),
+                Is::Number => bytes.push(integer::<u8>(&token)?),
+                _ => return None,
+            }
+        }
     }
 
     /// Converts a token to a value of the field's type; `None` if the token doesn't fit that type.
@@ -168,9 +194,9 @@ impl<'a> Parser<'a, '_> {
         Err(self.lexer.unexpected(&token))
     }
 
-    fn wrong(&self, token: &Token<'_>, before: &str, behind: &str) -> JsonError {
+    fn wrong(&self, token: &Token<'_>, before: &str) -> JsonError {
         let raw = String::from_utf8_lossy(token.raw);
-        let text = format!("{before}{raw}{behind}");
+        let text = format!("{before}{raw}");
         self.lexer.refusal(token.at, &text)
     }
 }

@@ -52,17 +52,8 @@ pub struct Field {
     pub kind: Kind,
     /// Whether the field is repeated.
     pub is_repeated: bool,
-    /// The oneof that the field belongs to.
-    pub oneof: Option<Oneof>,
-}
-
-/// A oneof: at most one of its fields is set.
-#[derive(Debug)]
-pub struct Oneof {
-    /// The index of the oneof in its message.
-    pub index: u32,
-    /// The full name, with package and message.
-    pub full_name: String,
+    /// The index of the oneof that the field belongs to.
+    pub oneof: Option<i32>,
 }
 
 /// The type of a field's values.
@@ -198,36 +189,20 @@ impl<'a> DescriptorReader<'a> {
         self.messages.push(Vec::new());
         let declared = self.declared[name];
         let fields = declared.field.iter();
-        let mut fields: Vec<Field> = fields
-            .map(|field| self.field(name, declared, field))
-            .collect();
+        let mut fields: Vec<Field> = fields.map(|field| self.field(field)).collect();
         fields.sort_by_key(|field| field.number);
         self.messages[id.0] = fields;
         id
     }
 
-    fn field(
-        &mut self,
-        message: &str,
-        declared: &DescriptorProto,
-        field: &FieldDescriptorProto,
-    ) -> Field {
-        let oneof = field.oneof_index.map(|index| {
-            let index = u32::try_from(index).expect("an index counts from zero");
-            let name = declared.oneof_decl[index as usize].name();
-            let message = message.trim_start_matches('.');
-            Oneof {
-                index,
-                full_name: format!("{message}.{name}"),
-            }
-        });
+    fn field(&mut self, field: &FieldDescriptorProto) -> Field {
         Field {
             number: u32::try_from(field.number()).expect("a field's number is positive"),
             name: field.name().to_owned(),
             json_name: field.json_name().to_owned(),
             kind: self.kind(field),
             is_repeated: field.label() == Label::Repeated,
-            oneof,
+            oneof: field.oneof_index,
         }
     }
 
@@ -278,8 +253,7 @@ mod tests {
         };
         let created = &schema.fields(compare)[4];
         assert_eq!(created.json_name, "createRevision");
-        let oneof = created.oneof.as_ref().unwrap();
-        assert_eq!(oneof.full_name, "etcdserverpb.Compare.target_union");
+        assert_eq!(created.oneof, Some(0));
         let Kind::Enum(result) = schema.fields(compare)[0].kind else {
             panic!("an enumeration");
         };

@@ -1,4 +1,5 @@
-//! Formats errors like grpc-gateway.
+//! Formats errors like grpc-gateway. An error has the fields of both its major versions, because
+//! clients written for etcd 3.4 and 3.5 read those that etcd 3.6 has dropped.
 
 use crate::{error::ApiError, rpc::Shed};
 use axum::body::Body;
@@ -13,7 +14,8 @@ pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// The response to a failed call.
 pub fn page(status: &Status) -> Response<Body> {
-    let mut text = String::new();
+    let mut text = "{\"error\":".to_owned();
+    put_text(status.message(), Escapes::Json, &mut text);
     put_status(status, Escapes::Json, &mut text);
     let mut response = with_status(status, text.into());
     if status.code() == Code::Unauthenticated
@@ -47,14 +49,21 @@ fn with_status(status: &Status, body: Body) -> Response<Body> {
 
 /// The last line of a stream that failed.
 pub fn line(status: &Status) -> String {
-    let mut text = "{\"error\":".to_owned();
+    let http = http_status(status.code());
+    let mut text = format!(
+        r#"{{"error":{{"grpc_code":{},"http_code":{},"http_status":"{}""#,
+        i32::from(status.code()),
+        http.as_u16(),
+        http.canonical_reason().unwrap_or("Client Closed Request"),
+    );
     put_status(status, Escapes::Html, &mut text);
     text.push_str("}\n");
     text
 }
 
+/// Ends an object with the fields of etcd 3.6 and later.
 fn put_status(status: &Status, escapes: Escapes, text: &mut String) {
-    text.push_str(&format!("{{\"code\":{}", i32::from(status.code())));
+    text.push_str(&format!(",\"code\":{}", i32::from(status.code())));
     if !status.message().is_empty() {
         text.push_str(",\"message\":");
         put_text(status.message(), escapes, text);

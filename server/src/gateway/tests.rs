@@ -60,7 +60,7 @@ async fn json_request_is_executed_and_counted_as_a_grpc_call() {
     let kv = r#""kvs":[{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"MQ=="}],"count":"1"}"#;
     assert!(found.ends_with(kv), "{found}");
     let refused = post_json(&gateway, "/v3/kv/range", "").await;
-    let text = r#"{"code":3,"message":"etcdserver: key is not provided"}"#;
+    let text = r#"{"error":"etcdserver: key is not provided","code":3,"message":"etcdserver: key is not provided"}"#;
     assert_eq!(refused, (400, text.to_owned()));
     let range = server.member.metrics.grpc.method("/etcdserverpb.KV/Range");
     let handled = [0, 3].map(|code: usize| range.unwrap().handled[code].get());
@@ -72,12 +72,29 @@ async fn json_request_is_executed_and_counted_as_a_grpc_call() {
 async fn learner_rejects_gateway_requests() {
     let server = TestServer::learner().await;
     let gateway = gateway(&server.services);
-    let text = r#"{"code":9,"message":"etcdserver: rpc not supported for learner"}"#;
+    let text = r#""etcdserver: rpc not supported for learner""#;
+    let end = format!(r#""code":9,"message":{text}}}"#);
     let refused = post_json(&gateway, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
-    assert_eq!(refused, (400, text.to_owned()));
+    assert_eq!(refused, (400, format!(r#"{{"error":{text},{end}"#)));
     // If a stream fails immediately, its only line is the error.
     let refused = post_json(&gateway, "/v3/watch", "{}").await;
-    assert_eq!(refused, (400, format!("{{\"error\":{text}}}\n")));
+    let start = r#"{"error":{"grpc_code":9,"http_code":400,"http_status":"Bad Request""#;
+    assert_eq!(refused, (400, format!("{start},{end}}}\n")));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn learner_refuses_with_the_code_of_the_clients_version() {
+    let server = TestServer::learner().await;
+    let gateway = gateway(&server.services);
+    for (version, status) in [("3.4", 503), ("3.5", 503), ("3.6", 400), ("3.10", 400)] {
+        for path in ["/v3/kv/put", "/v3/kv/range"] {
+            let request = Request::post(path).header("grpc-metadata-client-api-version", version);
+            let request = request.body(r#"{"key":"YQ=="}"#.into()).unwrap();
+            let response = gateway.answer(request, &Connection::default()).await;
+            assert_eq!(response.status().as_u16(), status, "{version} {path}");
+        }
+    }
     server.stop().await;
 }
 
@@ -163,8 +180,9 @@ impl Admission for LosesLeader {
 #[tokio::test]
 async fn aborted_stream_ends_with_an_error_line() {
     let server = member().await;
+    let start = r#"{"error":{"grpc_code":14,"http_code":503,"http_status":"Service Unavailable""#;
     let error =
-        |message| format!("{{\"error\":{{\"code\":14,\"message\":\"etcdserver: {message}\"}}}}\n");
+        |message| format!("{start},\"code\":14,\"message\":\"etcdserver: {message}\"}}}}\n");
     for (loses_leader, last) in [(true, error("no leader")), (false, error("server stopped"))] {
         let end = CancellationToken::new();
         let mut calls = calls(&server.services, api::router(&server.services));

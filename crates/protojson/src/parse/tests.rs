@@ -70,8 +70,8 @@ fn error_messages_match_go() {
     for (path, json, refusal) in [
         (
             "/v3/kv/range",
-            "null",
-            "syntax error (line 1:1): unexpected token null",
+            r#"{"key":[256]}"#,
+            "(line 1:8): invalid value for bytes field key: [",
         ),
         (
             "/v3/kv/range",
@@ -103,16 +103,6 @@ fn error_messages_match_go() {
             r#"{"compare":{}}"#,
             "syntax error (line 1:12): unexpected token {",
         ),
-        (
-            "/v3/kv/txn",
-            r#"{"compare":[null]}"#,
-            "syntax error (line 1:13): unexpected token null",
-        ),
-        (
-            "/v3/kv/txn",
-            r#"{"compare":[{"version":1,"lease":1}]}"#,
-            r#"(line 1:26): error parsing "lease", oneof etcdserverpb.Compare.target_union is already set"#,
-        ),
     ] {
         let refused = read::<pb::TxnRequest>(path, json);
         assert_eq!(refused, Err(format!("proto: {refusal}")), "{json}");
@@ -133,4 +123,21 @@ fn an_empty_nested_message_counts_as_present() {
         resign.unwrap().leader,
         Some(v3electionpb::LeaderKey::default())
     );
+}
+
+#[test]
+fn requests_for_etcd_3_5_keep_their_meaning() {
+    assert_eq!(read("/v3/kv/txn", "null"), Ok(pb::TxnRequest::default()));
+    let compare = |json: &str| {
+        read::<pb::TxnRequest>("/v3/kv/txn", &format!(r#"{{"compare":[{json}]}}"#)).unwrap()
+    };
+    for (old, new) in [
+        ("null", "{}"),
+        (r#"{"key":[97,255]}"#, r#"{"key":"Yf8="}"#),
+        (r#"{"version":1,"lease":0}"#, r#"{"lease":0}"#),
+        (r#"{"lease":0,"version":1}"#, r#"{"lease":0}"#),
+        (r#"{"lease":null,"version":1}"#, r#"{"version":1}"#),
+    ] {
+        assert_eq!(compare(old), compare(new), "{old}");
+    }
 }
