@@ -73,6 +73,8 @@ CONDITIONS = {
     "alarm-corrupt": "The CORRUPT alarm is active.",
     "alarm-nospace": "The NOSPACE alarm is active.",
     "archive-behind": "Changes have not been archived for three archive intervals.",
+    "backup-location": "The backup directory is relative, has an unexpanded variable, or is on "
+    "the file system of the data or of `/`.",
     "backups-fail": "The backup store returns errors.",
     "certificate-expired": "A certificate or a CA has expired.",
     "certificate-expires": "A member's certificate, a CA above it, or the last valid CA in its CA "
@@ -121,6 +123,8 @@ CONDITIONS = {
     "switch-flags": "Sternpost refuses a flag on etcd's command line. Ignored flags are notes.",
     "switch-hashes": "The voters' HashKV differs, or could not be compared.",
     "switch-patch-release": "A member's etcd is older than the tested patch releases.",
+    "switch-permissions": "Authentication is on, and etcd is older than 3.5.33, 3.6.14 or 3.7.1.",
+    "switch-tokens": "Authentication is on, and etcd is older than 3.4.42, 3.5.28 or 3.6.9.",
     "switch-v2-keys": "The v2 API is enabled and has keys.",
     "switch-version": "A member runs an etcd outside 3.4 to 3.7.",
     "two-clusters": "Processes at the `--sternpost-join` addresses have another cluster's data.",

@@ -2,7 +2,7 @@
 
 use super::{bundle, etcdctl, finds_only, json, put_all, sternpost};
 use sternpost_conformance::target::{Kind, Plan};
-use sternpost_conformance::{cluster, snapshots};
+use sternpost_conformance::{binaries, cluster, snapshots};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn usage_counts_as_sternpost_does() {
@@ -81,4 +81,19 @@ fn a_switch_needs_all_members_with_equal_data() {
         finds_only(&["switch-hashes"], &at(&diverged))["readyToSwitch"],
         false
     );
+}
+
+#[test]
+#[ignore = "long: make conformance"]
+fn an_unpatched_etcd_gets_warnings_once_authentication_is_on() {
+    let etcd = Plan::new(Kind::Etcd).program(binaries::etcd_of("3.4"));
+    let etcd = etcd.flag("--bcrypt-cost=4").start();
+    let at = format!("--ready-to-switch --endpoints {}", etcd.endpoint());
+    let notes = finds_only(&[], &at)["notes"].to_string();
+    assert!(notes.contains("all members switch at once"), "{notes}");
+    etcdctl(etcd.endpoint(), "user add root:secret");
+    etcdctl(etcd.endpoint(), "auth enable");
+    let checks = ["switch-tokens", "switch-permissions"];
+    let found = finds_only(&checks, &format!("{at} --user root:secret"));
+    assert!(found["findings"].to_string().contains("Patroni"));
 }

@@ -8,7 +8,10 @@ use crate::{
     print::length,
     remote::{Endpoint, RemoteCluster},
 };
-use sternpost_config::{EarlyExit, version::etcd_upgrade_for};
+use sternpost_config::{
+    EarlyExit,
+    version::{etcd_upgrade_for, major_minor, patch},
+};
 use sternpost_inspect::{
     doctor::{CLUSTER, critical, warning},
     escape,
@@ -20,6 +23,11 @@ use sternpost_proto::sternpostpb::Finding;
 const VERSIONS: [&str; 4] = ["3.4.", "3.5.", "3.6.", "3.7."];
 /// The warnings that prevent a switch, as every critical finding does.
 const BLOCKING: [&str; 2] = ["downgrade", "version-mismatch"];
+/// For each minor version, the first patch release that needs a token for leases, members and
+/// maintenance (CVE-2026-33413).
+const TOKEN_CHECKS: [(u64, u64); 3] = [(4, 42), (5, 28), (6, 9)];
+/// The first patch releases with all of Sternpost's checks of keys. None of 3.4 is known to have them.
+const KEY_CHECKS: [(u64, u64); 4] = [(4, u64::MAX), (5, 33), (6, 14), (7, 1)];
 
 /// Adds findings, notes and the verdict.
 pub async fn check(cluster: &RemoteCluster, diagnosis: &mut Diagnosis) {
@@ -55,6 +63,11 @@ pub async fn check(cluster: &RemoteCluster, diagnosis: &mut Diagnosis) {
             .findings
             .extend(hashes(cluster, &diagnosis.members).await);
     }
+    let stricter = stricter_checks(&diagnosis.members);
+    if !stricter.is_empty() && may_have_auth(cluster, &diagnosis.members).await {
+        diagnosis.findings.extend(stricter);
+    }
+    diagnosis.notes.extend(version_notes(&diagnosis.members));
     let largest = diagnosis.members.iter().map(|it| it.report.db_bytes).max();
     diagnosis.notes.push(format!(
         "The doctor can't see etcd's variables, files and disks. On each host, run `sternpost \
@@ -93,6 +106,69 @@ fn patch_release(name: &str, member: &CheckedMember) -> Option<Finding> {
         ),
         &format!("Upgrade etcd to {upgrade} or later before you switch one member at a time."),
     ))
+}
+
+/// The version of a member that lacks a security patch.
+fn unpatched<'a>(members: &'a [CheckedMember], patched: &[(u64, u64)]) -> Option<&'a str> {
+    let mut versions = members.iter().filter_map(|it| it.etcd_version.as_deref());
+    versions.find(|version| {
+        patched.iter().any(|&(minor, first)| {
+            major_minor(version) == Some((3, minor)) && patch(version) < Some(first)
+        })
+    })
+}
+
+/// The calls that these members serve despite authentication, and that Sternpost refuses.
+fn stricter_checks(members: &[CheckedMember]) -> Vec<Finding> {
+    let tokens = unpatched(members, &TOKEN_CHECKS).map(|version| {
+        warning(
+            "switch-tokens",
+            CLUSTER,
+            &format!(
+                "etcd {version} serves some calls without a valid token. Sternpost needs one for \
+                 MemberList, Status, Alarm, LeaseKeepAlive and the other lease calls, and the role \
+                 root for Compact, MoveLeader and changing alarms. Patroni before 4.1.1 then makes \
+                 PostgreSQL read-only."
+            ),
+            "Before the switch, upgrade Patroni to 4.1.1 or later, and give a user to the probes and jobs that make these calls.",
+        )
+    });
+    let keys = unpatched(members, &KEY_CHECKS).map(|version| {
+        warning(
+            "switch-permissions",
+            CLUSTER,
+            &format!(
+                "etcd {version} lacks some of the permission checks that Sternpost makes: of \
+                 watches from a key on, of nested transactions, of prev_kv and leases in a \
+                 transaction's puts, and of the keys of leases."
+            ),
+            "Before the switch, make sure that each client's roles cover all keys that it uses.",
+        )
+    });
+    tokens.into_iter().chain(keys).collect()
+}
+
+/// Asks the members in turn, because a learner doesn't tell.
+async fn may_have_auth(cluster: &RemoteCluster, members: &[CheckedMember]) -> bool {
+    for member in members {
+        if Endpoint::new(cluster, &member.url).is_auth_disabled().await {
+            return false;
+        }
+    }
+    true
+}
+
+fn version_notes(members: &[CheckedMember]) -> Vec<String> {
+    let versions = members.iter().filter_map(|it| it.etcd_version.as_deref());
+    let oldest = versions.filter_map(major_minor).min();
+    let mut notes = Vec::new();
+    if oldest == Some((3, 4)) {
+        notes.push("Sternpost can't share a cluster with etcd 3.4, so all members switch at once: stop every etcd before you start Sternpost.".to_owned());
+    }
+    if matches!(oldest, Some((3, 4 | 5))) {
+        notes.push("This etcd also serves clients at its peer URLs, and Sternpost doesn't: point such clients to the client URLs.".to_owned());
+    }
+    notes
 }
 
 async fn v2_keys(name: &str, endpoint: &Endpoint<'_>) -> Option<Finding> {
@@ -213,7 +289,7 @@ mod tests {
         }
         let check = |flag: &str| flags(Some(&[flag.to_owned()]));
         assert!(check("--proxy=on").unwrap_err().contains("proxy"));
-        assert!(check("--logger=capnslog").unwrap_err().contains("removed"));
+        assert!(check("--logger=capnslog").unwrap()[0].contains("ignored"));
         for line in [
             ["--enable-log-rotation", "--log-rotation-config-json={"],
             ["--tls-min-version=TLS1.3", "--cipher-suites=any"],
@@ -223,5 +299,27 @@ mod tests {
         assert!(check("--heartbeat-interval=900").unwrap()[0].contains("without its variables"));
         assert!(check("--max-snapshots=3").unwrap()[0].contains("--max-snapshots"));
         assert!(check("--config-file=/a").unwrap()[0].contains("not visible"));
+    }
+
+    #[test]
+    fn the_oldest_member_decides_which_checks_are_new() {
+        let all = ["switch-tokens", "switch-permissions"];
+        for (versions, expected) in [
+            (["3.4.41", "3.5.27", "3.6.8"], &all[..]),
+            (["3.4.42", "3.5.28", "3.6.9"], &all[1..]),
+            (["3.5.32", "3.6.13", "3.7.0"], &all[1..]),
+            (["3.5.33", "3.6.14", "3.7.1"], &all[2..]),
+        ] {
+            for version in versions {
+                let members = ["3.7.4", version].map(|it| CheckedMember {
+                    etcd_version: Some(it.to_owned()),
+                    ..CheckedMember::default()
+                });
+                let found = stricter_checks(&members).into_iter().map(|it| it.check);
+                assert_eq!(Vec::from_iter(found), expected, "{version}");
+                let is_at_once = version_notes(&members).concat().contains("at once");
+                assert_eq!(is_at_once, version.starts_with("3.4."));
+            }
+        }
     }
 }

@@ -93,6 +93,14 @@ impl<'a> Endpoint<'a> {
         Ok(())
     }
 
+    /// Whether the server says that authentication is off. etcd 3.4 lacks AuthStatus, so this tries
+    /// a login without a name.
+    pub async fn is_auth_disabled(&self) -> bool {
+        let (name, password) = Default::default();
+        let answer = self.authenticate(&Login { name, password }).await;
+        answer.is_err_and(|it| it.message() == "etcdserver: authentication is not enabled")
+    }
+
     pub(super) async fn explain(&self, seen: &str) -> RemoteError {
         cause::of_connection(&self.cluster.dialer, self.url, seen).await
     }
