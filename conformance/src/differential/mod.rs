@@ -5,7 +5,7 @@
 //!
 //! 1. [`generate::Generator`] draws an operation from the seed and the responses so far.
 //! 2. A [`session::Session`] for each server executes it.
-//! 3. [`mask::apply`] removes the permitted differences from both responses.
+//! 3. [`mask::apply`] and [`versions`] remove the permitted differences from both responses.
 //! 4. If the responses still differ, the run ends with a [`Difference`], which prints the command
 //!    that repeats it. Otherwise [`coverage::Coverage`] counts what was tested.
 
@@ -21,6 +21,7 @@ pub mod readers;
 pub mod session;
 mod ties;
 pub mod users;
+pub mod versions;
 pub mod watch;
 
 use crate::target::{Kind, Target};
@@ -64,7 +65,7 @@ impl Difference {
         let _ = writeln!(text, "--- {other} returns:\n{}", truncated(&right));
         let _ = write!(
             text,
-            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test compat -- --nocapture differential::{}",
+            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test compat -- --nocapture --include-ignored {}",
             self.seed,
             self.number + 1,
             self.test
@@ -81,6 +82,8 @@ pub struct RunOptions<'a> {
     pub count: usize,
     /// Name of the test, for the command that repeats the run.
     pub test: &'static str,
+    /// The minor version of the second server, which is an etcd.
+    pub minor: u64,
     /// Set for runs with authentication. Contains the credentials of [`users::ANONYMOUS`] and of
     /// each user that has a certificate. In such runs, the initial connection authenticates as
     /// root.
@@ -107,6 +110,7 @@ pub async fn run(
     let mut run = Run {
         seed,
         test: options.test,
+        minor: options.minor,
         number: 0,
         sessions: [
             open(one, certificates).await,
@@ -138,6 +142,7 @@ struct Run<'c> {
     seed: u64,
     test: &'static str,
     number: usize,
+    minor: u64,
     sessions: [Session; 2],
     names: [&'static str; 2],
     generator: Generator,
@@ -146,12 +151,37 @@ struct Run<'c> {
 }
 
 impl Run<'_> {
-    /// Executes an operation on both servers concurrently and compares the responses.
     async fn step(&mut self, op: Op) -> Result<(), Box<Difference>> {
-        let caller = self.generator.caller(&op);
+        for before in versions::preparation(self.minor, &op, self.generator.now()) {
+            self.compare(before).await?;
+        }
+        self.compare(op).await?;
+        self.number += 1;
+        Ok(())
+    }
+
+    /// Executes an operation on both servers, unless etcd's version rules that out.
+    async fn execute(&mut self, caller: &CallerIdentity, op: &Op) -> Option<[Reply; 2]> {
         let [one, other] = &mut self.sessions;
-        let (left, right) = tokio::join!(one.run(&caller, &op), other.run(&caller, &op));
-        let (left, right) = (mask::apply(&op, left), mask::apply(&op, right));
+        if self.minor == versions::NEWEST {
+            return Some(tokio::join!(one.run(caller, op), other.run(caller, op)).into());
+        }
+        if versions::skips(self.minor, op, caller, self.generator.now()) {
+            return None;
+        }
+        let ours = one.run(caller, op).await;
+        if versions::is_newer_refusal(self.minor, op, &ours) {
+            return None;
+        }
+        Some([ours, other.run(caller, op).await])
+    }
+
+    async fn compare(&mut self, op: Op) -> Result<(), Box<Difference>> {
+        let caller = self.generator.caller(&op);
+        let Some(replies) = self.execute(&caller, &op).await else {
+            return Ok(());
+        };
+        let [left, right] = replies.map(|it| versions::mask(self.minor, &op, mask::apply(&op, it)));
         if self.trace {
             println!(
                 "{} {} {caller:?} {op:?} => {left:?}",
@@ -173,7 +203,6 @@ impl Run<'_> {
         let now = self.generator.now();
         self.coverage.count(&caller, &op, &left, now);
         self.generator.observe(&op, &left);
-        self.number += 1;
         Ok(())
     }
 }

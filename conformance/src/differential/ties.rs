@@ -14,24 +14,31 @@ use pb::response_op::Response;
 /// such a group, the pairs of the group are blanked, because each server may return a different
 /// subset of the group.
 pub fn normalize(op: &Op, reply: &mut Reply) {
+    for_each_range(op, reply, normalize_range);
+}
+
+type RangeAction = fn(&pb::RangeRequest, &mut pb::RangeResponse);
+
+/// Calls `act` for each range in a response, with its request.
+pub fn for_each_range(op: &Op, reply: &mut Reply, act: RangeAction) {
     match (op, reply) {
         (Op::Range(request) | Op::RequireLeader(request), Reply::Range(reply)) => {
-            normalize_range(request, reply)
+            act(request, reply)
         }
         (Op::RangeStream(request), Reply::RangeStream(chunks)) => {
             for reply in chunks
                 .iter_mut()
                 .filter_map(|chunk| chunk.range_response.as_mut())
             {
-                normalize_range(request, reply);
+                act(request, reply);
             }
         }
-        (Op::Txn(request), Reply::Txn(reply)) => normalize_txn(request, reply),
+        (Op::Txn(request), Reply::Txn(reply)) => for_each_in_txn(request, reply, act),
         _ => {}
     }
 }
 
-fn normalize_txn(request: &pb::TxnRequest, reply: &mut pb::TxnResponse) {
+fn for_each_in_txn(request: &pb::TxnRequest, reply: &mut pb::TxnResponse, act: RangeAction) {
     let branch = if reply.succeeded {
         &request.success
     } else {
@@ -40,10 +47,10 @@ fn normalize_txn(request: &pb::TxnRequest, reply: &mut pb::TxnResponse) {
     for (op, response) in branch.iter().zip(&mut reply.responses) {
         match (&op.request, &mut response.response) {
             (Some(Request::RequestRange(op)), Some(Response::ResponseRange(reply))) => {
-                normalize_range(op, reply);
+                act(op, reply);
             }
             (Some(Request::RequestTxn(op)), Some(Response::ResponseTxn(reply))) => {
-                normalize_txn(op, reply);
+                for_each_in_txn(op, reply, act);
             }
             _ => {}
         }

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-/// Fields with ids, terms, sizes and URLs of a server.
-const SERVER_SPECIFIC: [&str; 13] = [
+/// Fields with ids, terms, sizes, tokens and URLs of a server.
+const SERVER_SPECIFIC: [&str; 14] = [
     "cluster_id",
     "member_id",
     "memberID",
@@ -15,6 +15,7 @@ const SERVER_SPECIFIC: [&str; 13] = [
     "dbSize",
     "dbSizeInUse",
     "hash",
+    "token",
     "peerURLs",
     "clientURLs",
 ];

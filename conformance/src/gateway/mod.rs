@@ -5,11 +5,13 @@
 //!
 //! * [`generate`]: random requests;
 //! * [`StreamedResponses`]: streaming calls over HTTP;
+//! * [`versions`]: the differences between etcd's versions;
 //! * [`websocket`]: streaming calls over WebSockets.
 
 pub mod generate;
 mod mask;
 mod stream;
+pub mod versions;
 pub mod websocket;
 
 use crate::{http, target::Target};

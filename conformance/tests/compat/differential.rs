@@ -43,7 +43,7 @@ struct Comparison {
 fn the_reference_does_not_differ_from_itself() {
     compare(&Comparison {
         kind: Kind::Etcd,
-        test: "the_reference",
+        test: "differential::the_reference",
         seeds: 99..=99,
         ops: 1500,
         users: false,
@@ -54,7 +54,7 @@ fn the_reference_does_not_differ_from_itself() {
 fn sternpost_does_not_differ_from_the_reference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
-        test: "sternpost_does",
+        test: "differential::sternpost_does",
         seeds: seeds("1-2"),
         ops: ops("5000"),
         users: false,
@@ -67,7 +67,7 @@ fn sternpost_does_not_differ_from_the_reference() {
 fn users_of_sternpost_see_no_difference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
-        test: "users_of",
+        test: "differential::users_of",
         seeds: seeds("1-2"),
         ops: ops("1500"),
         users: true,
@@ -173,11 +173,7 @@ fn worker(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Covera
     let mut coverage = coverage(comparison);
     let mut reports = Vec::new();
     while let Some(seed) = next() {
-        let (security, credentials) = match (comparison.users, seed % 2) {
-            (false, _) => (Security::default(), BTreeMap::new()),
-            (true, 0) => by_passwords(),
-            (true, _) => by_certificates(),
-        };
+        let (security, credentials) = security(comparison.users, seed);
         let start = |kind| {
             let plan = Plan::new(kind).without_fsync();
             plan.secured(&security).start()
@@ -188,6 +184,7 @@ fn worker(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Covera
             seed,
             count: comparison.ops,
             test: comparison.test,
+            minor: differential::versions::NEWEST,
             users: comparison.users.then_some(&credentials),
         };
         let counters = Counters::start([&one, &other]);
@@ -211,6 +208,15 @@ fn worker(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Covera
     (coverage, reports)
 }
 
+/// The settings of a seed's servers, and the credentials of its callers.
+pub(super) fn security(has_users: bool, seed: u64) -> (Security, BTreeMap<String, Credentials>) {
+    match (has_users, seed % 2) {
+        (false, _) => (Security::default(), BTreeMap::new()),
+        (true, 0) => by_passwords(),
+        (true, _) => by_certificates(),
+    }
+}
+
 /// Servers without TLS: only the token identifies a user.
 fn by_passwords() -> (Security, BTreeMap<String, Credentials>) {
     let anonymous = (ANONYMOUS.to_owned(), Credentials::default());
@@ -228,7 +234,7 @@ fn by_certificates() -> (Security, BTreeMap<String, Credentials>) {
     (security, credentials.collect())
 }
 
-fn seeds(usual: &str) -> RangeInclusive<u64> {
+pub(super) fn seeds(usual: &str) -> RangeInclusive<u64> {
     let text = std::env::var("STERNPOST_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let (from, to) = text.split_once('-').unwrap_or((&text, &text));
     let number = |text: &str| text.parse().expect("STERNPOST_SEEDS is N or N-M");

@@ -8,8 +8,12 @@
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use sternpost_conformance::differential::versions::NEWEST;
 use sternpost_conformance::gateway::{
-    GatewayResponse, StreamedResponses, generate::Generator, post, send_request,
+    StreamedResponses,
+    generate::Generator,
+    post, send_request,
+    versions::{exchange, remove_older_fields},
     websocket::WebSocket,
 };
 use sternpost_conformance::target::{Kind, Plan, Target};
@@ -33,8 +37,7 @@ const BLOCKING_PATHS: [&str; 5] = [
 ];
 
 /// Bodies that are invalid for every method.
-const BAD: [&str; 14] = [
-    "null",
+const BAD: [&str; 13] = [
     "[]",
     "12",
     "\"x\"",
@@ -75,10 +78,6 @@ const GOOD: &[(&str, &str)] = &[
     (
         "/v3/kv/txn",
         r#"{"success":[{"request_delete_range":{"key":"YQ==","prev_kv":true}}]}"#,
-    ),
-    (
-        "/v3/kv/txn",
-        r#"{"compare":[{"version":1,"mod_revision":1}]}"#,
     ),
     ("/v3/kv/deleterange", r#"{"key":"Zm9v","prev_kv":true}"#),
     ("/v3/kv/compaction", r#"{"revision":"2","physical":true}"#),
@@ -145,16 +144,6 @@ fn both() -> [Target; 2] {
     [ours, theirs]
 }
 
-/// Sends a request to both servers and returns the difference, if there is one.
-fn compare(
-    targets: &[Target; 2],
-    what: &str,
-    send: impl Fn(&Target) -> GatewayResponse,
-) -> Option<String> {
-    let [ours, theirs] = targets.each_ref().map(send);
-    (ours != theirs).then(|| format!("{what}\n  ours:   {ours:?}\n  etcd's: {theirs:?}"))
-}
-
 /// If a body exceeds the size limit, the server responds before it has read the whole body. The
 /// client must still receive that response.
 #[test]
@@ -186,9 +175,12 @@ fn every_path_responds_like_etcd() {
     let mut wrong = Vec::new();
     let mut check = |method: &str, path: &str, headers: &[(&str, &str)], body: &str| {
         let what = format!("{method} {path} {headers:?} {body}");
-        wrong.extend(compare(&targets, &what, |target| {
-            send_request(target, method, path, headers, body)
-        }));
+        let send = |target: &Target| send_request(target, method, path, headers, body);
+        if let Some([ours, theirs]) = exchange(&targets, NEWEST, (path, body), send)
+            && ours != theirs
+        {
+            wrong.push(format!("{what}\n  ours:   {ours:?}\n  etcd's: {theirs:?}"));
+        }
     };
     for (path, _) in ROUTES {
         check("GET", path, &[], "");
@@ -257,7 +249,10 @@ fn random_requests_have_the_same_answers() {
     for request in 0..requests {
         let (path, body) = generator.request();
         let what = format!("seed {seed}, request {request}: {path} {body}");
-        let [ours, theirs] = targets.each_ref().map(|target| post(target, path, &body));
+        let send = |target: &Target| post(target, path, &body);
+        let Some([ours, theirs]) = exchange(&targets, NEWEST, (path, &body), send) else {
+            continue;
+        };
         assert_eq!(ours, theirs, "{what}");
         accepted += u64::from(ours.status == 200);
     }
@@ -306,7 +301,8 @@ fn elections_and_their_observers_match_etcd() {
         let leader = post(target, "/v3/election/leader", r#"{"name":"bw=="}"#);
         let resign = json!({ "leader": elected.body["leader"] });
         let resigned = post(target, "/v3/election/resign", &resign.to_string());
-        let no_leader = post(target, "/v3/election/leader", r#"{"name":"bw=="}"#);
+        let mut no_leader = post(target, "/v3/election/leader", r#"{"name":"bw=="}"#);
+        remove_older_fields(&mut no_leader.body);
         (
             responses,
             [elected, proclaimed, leader, resigned, no_leader],
@@ -333,6 +329,7 @@ fn browsers_may_use_websockets() {
         }
         let mut socket = WebSocket::open(target, "/v3/kv/nothing", None);
         responses.extend([socket.receive(), socket.receive()]);
+        responses.iter_mut().flatten().for_each(remove_older_fields);
         responses
     });
     assert_eq!(transcripts[0], transcripts[1]);

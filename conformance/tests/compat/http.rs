@@ -307,7 +307,14 @@ fn fetch(target: &Target, method: &str, page: &str) -> (u16, Vec<Option<String>>
 fn fetch_at(address: &str, method: &str, page: &str) -> (u16, Vec<Option<String>>, String) {
     let answer = http::request(address, method, page, "").expect("an HTTP answer");
     let headers = HEADERS.map(|name| answer.header(name).map(str::to_owned));
-    (answer.status, headers.to_vec(), answer.body)
+    let body = match serde_json::from_str::<Value>(&answer.body) {
+        Ok(mut error) if error.get("code").is_some() => {
+            sternpost_conformance::gateway::versions::remove_older_fields(&mut error);
+            error.to_string()
+        }
+        _ => answer.body,
+    };
+    (answer.status, headers.to_vec(), body)
 }
 
 fn both() -> (Target, Target) {

@@ -16,6 +16,7 @@ mod hash;
 mod http;
 mod logins;
 mod nospace;
+mod older_etcd;
 mod peer_sockets;
 mod pprof;
 mod protocol;
