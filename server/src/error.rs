@@ -126,8 +126,10 @@ errors! {
     StorageFault = Internal, "etcdserver: stored data can't be read, see this member's log";
     ResponseTooLarge = ResourceExhausted, "etcdserver: the response is too large for the member's memory: request fewer keys, or raise --sternpost-memory-limit";
     NotWhileMixed = FailedPrecondition, "etcdserver: etcd members would apply this request differently, so it is refused until mixed mode has ended";
+    PromoteAtLeader = FailedPrecondition, "etcdserver: the leader runs etcd, which accepts a forwarded promotion only with a token: send the request to the leader, or log in with a password";
     LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, the second member must be added as a learner";
     LimitsUnsupported = FailedPrecondition, "etcdserver: limits need feature level 2: upgrade all members, and remove --sternpost-keep-feature-level";
+    LayeredRulesUnsupported = FailedPrecondition, "etcdserver: a second rule of this kind, client and prefix needs feature level 3: remove the first, or upgrade all members and remove --sternpost-keep-feature-level";
     TooManyRules = InvalidArgument, "etcdserver: the cluster has too many rules: remove some first";
     // After this text, etcd's Go client repeats even a write, on its next endpoint.
     UseAnotherMember = Unavailable, "there is no connection available";
@@ -153,8 +155,8 @@ pub mod cancel_reason {
     /// `start_revision` is negative. etcd reports that as a compacted revision.
     pub const COMPACTED: &str = crate::error::ApiError::Compacted.text();
 
-    /// The cancel reason for a caller that lacks permission or has lost it. The text is a whole
-    /// gRPC error, formatted as Go prints it.
+    /// The cancel reason for a caller that lacks memory or permission. For permissions, the text is a
+    /// whole gRPC error, formatted as Go prints it.
     pub fn refused(error: crate::error::ApiError) -> &'static str {
         use crate::error::ApiError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
         match error {
@@ -165,6 +167,7 @@ pub mod cancel_reason {
                 "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old"
             }
             UserEmpty => "rpc error: code = InvalidArgument desc = etcdserver: user name is empty",
+            crate::error::ApiError::RequestTooManyRequests => error.text(),
             _ => "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
         }
     }
@@ -364,8 +367,10 @@ mod tests {
             ApiError::StorageFault,
             ApiError::ResponseTooLarge,
             ApiError::NotWhileMixed,
+            ApiError::PromoteAtLeader,
             ApiError::LearnerFirst,
             ApiError::LimitsUnsupported,
+            ApiError::LayeredRulesUnsupported,
             ApiError::TooManyRules,
             ApiError::UseAnotherMember,
             ApiError::UnexpectedAnswer,

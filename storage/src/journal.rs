@@ -51,7 +51,8 @@ pub struct JournalSlice {
     pub changes: Vec<EntryChanges>,
 }
 
-/// The recent entries. Empty unless [`crate::StorageOptions::keeps_journal`] is set.
+/// The recent entries. Empty unless [`crate::StorageOptions::keeps_journal`] is set, and while
+/// etcd members may apply the log.
 #[derive(Default)]
 pub struct Journal(Mutex<Entries>);
 

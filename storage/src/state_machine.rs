@@ -69,9 +69,16 @@ impl StateMachine {
         Ok(machine)
     }
 
+    /// No backup is taken while etcd members may apply the log. Nothing would trim the journal, and
+    /// its digests would differ from those in other members' snapshots.
+    fn records_entries(&self) -> bool {
+        self.keeps_journal && self.writer.cluster.etcd_members == crate::EtcdMembers::None
+    }
+
     fn restart_journal(&self) {
         if self.keeps_journal {
-            let base = self.applied().map(|_| self.shared.view().point());
+            let applied = self.applied().filter(|_| self.records_entries());
+            let base = applied.map(|_| self.shared.view().point());
             self.shared.journal.restart(base, &self.writer.cluster.auth);
         }
     }
@@ -213,6 +220,7 @@ impl StateMachine {
     fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, Fault> {
         let mut outcomes = std::mem::take(&mut self.incomplete_results);
         outcomes.reserve(entries.len());
+        let mut values = apply::SharedValues::default();
         for entry in entries {
             if self
                 .applied()
@@ -220,10 +228,12 @@ impl StateMachine {
             {
                 continue;
             }
-            outcomes.push(apply::entry(&mut self.writer, entry)?);
+            let mut applied = apply::entry(&mut self.writer, entry)?;
+            applied.response.iter_mut().for_each(|it| values.share(it));
+            outcomes.push(applied);
             self.writer.state.applied = Some(entry.mark);
             self.record_digest();
-            if let Some(applied) = outcomes.last().filter(|_| self.keeps_journal) {
+            if let Some(applied) = outcomes.last().filter(|_| self.records_entries()) {
                 let Writer { state, cluster, .. } = &self.writer;
                 self.shared.journal.record(applied, state.digest, cluster);
             }

@@ -427,6 +427,19 @@ async fn a_process_with_automatic_membership_joins_after_a_member_add() {
 }
 
 #[test]
+fn an_idle_cluster_confirms_the_hash_at_its_compact_revision() {
+    let mut cluster = plan(2).start();
+    for line in ["put a 1", "put a 2", "compaction 3 --physical"] {
+        ctl(&cluster, 1, line);
+    }
+    cluster.switch_in_place(OURS);
+    wait::until("the hashes match", START_LIMIT, || {
+        let matched = cluster.metric(OURS, "sternpost_mixed_hash_matched_timestamp_seconds");
+        matched.filter(|time| *time > 0.0)
+    });
+}
+
+#[test]
 fn the_readiness_check_says_that_backups_wait() {
     let backups = tempfile::tempdir().expect("the temporary directory is writable");
     let flag = format!("--sternpost-backup-url={}", backups.path().display());

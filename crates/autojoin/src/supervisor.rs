@@ -151,6 +151,10 @@ impl Supervisor {
     /// Leaves the cluster before a shutdown, if this member is surplus to the intended cluster
     /// size. Returns whether the member has left.
     pub async fn leave(&self) -> bool {
+        // No leader would remove this member, so waiting would only delay the shutdown.
+        if self.node.is_mixed() {
+            return false;
+        }
         let begun = Instant::now();
         let leaving = async {
             loop {

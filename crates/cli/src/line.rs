@@ -27,6 +27,7 @@ use clap::{
     parser::ValueSource,
 };
 use std::ffi::OsString;
+use sternpost_config::InMixedMode;
 
 /// The heading of flags that all commands take.
 const GLOBAL: &str = "Global options";
@@ -103,6 +104,7 @@ impl CommandLine {
 /// The command line as a clap command.
 pub fn definition(program: &'static str) -> clap::Command {
     with_go_flag_syntax(CommandLine::command())
+        .mut_subcommands(|command| with_mixed_mode_notes(command, ""))
         .name(program)
         .bin_name(program)
         .no_binary_name(true)
@@ -140,6 +142,15 @@ pub fn help(program: &'static str, command: &[&str]) -> String {
 /// Renders a clap error or help text, with `{bin}` replaced by the program's name.
 pub fn named(program: &str, text: &clap::Error) -> String {
     text.to_string().replace("{bin}", program)
+}
+
+/// `parents` has the names of the commands above this one, each followed by a space.
+fn with_mixed_mode_notes(command: clap::Command, parents: &str) -> clap::Command {
+    let name = format!("{parents}{}", command.get_name());
+    let about = command.get_about().cloned().unwrap_or_default();
+    command
+        .about(format!("{about}{}", InMixedMode::note(&name)))
+        .mut_subcommands(|below| with_mixed_mode_notes(below, &format!("{name} ")))
 }
 
 fn with_go_flag_syntax(command: clap::Command) -> clap::Command {
@@ -195,12 +206,14 @@ mod tests {
     }
 
     #[test]
-    fn every_command_has_help_and_examples() {
+    fn every_command_has_help_examples_and_a_rule_for_mixed_mode() {
         let mut open = vec![(vec![], definition("sternpost"))];
         while let Some((path, command)) = open.pop() {
             let text = help("sternpost", &path);
             assert!(text.contains("Examples:\n  sternpost "), "{path:?}: {text}");
             assert!(!text.contains("{bin}"), "{text}");
+            let rule = InMixedMode::of(&path.join(" "));
+            assert!(rule.is_some() || command.has_subcommands(), "{path:?}");
             let flags = command.get_arguments().filter(|arg| !arg.is_hide_set());
             for flag in flags {
                 assert!(flag.get_help().is_some(), "{path:?} {}", flag.get_id());

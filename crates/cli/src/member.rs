@@ -23,7 +23,7 @@ pub struct MemberFlags {
     /// Token that distinguishes clusters with the same URLs [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     pub initial_cluster_token: Option<String>,
-    /// URLs at which the other members reach this one [default: http://localhost:2380]
+    /// URLs at which the other members reach this one [default: http://localhost:2380, which a single member replaces at its first start]
     #[arg(long, value_name = "URLS")]
     pub initial_advertise_peer_urls: Option<String>,
 }

@@ -4,7 +4,7 @@ use super::{
     features::GATES,
     flags::{FLAGS, Flag, Status},
 };
-use crate::version;
+use crate::{InMixedMode, version};
 use std::fmt::Write as _;
 
 const USAGE: &str = "\
@@ -30,6 +30,8 @@ To start the first member of a three-member cluster (the others differ in name a
     --listen-client-urls=http://10.0.0.1:2379 --advertise-client-urls=http://10.0.0.1:2379 \\
     --initial-cluster=m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380
 
+A cluster is in mixed mode while it is switched from etcd, one member at a time.
+
 SIGUSR1 sets the log level of a running server to debug, SIGUSR2 resets it to --log-level.
 ";
 
@@ -44,7 +46,9 @@ pub fn help() -> String {
         }
         let value = value(flag);
         let note = match flag.status {
-            Status::Supported | Status::NotApplicable => "",
+            Status::Supported | Status::NotApplicable => {
+                InMixedMode::note(&format!("--{}", flag.name))
+            }
             Status::Ignored => " [ignored]",
         };
         let _ = write!(text, "  --{} {value}\n    {}{note}\n", flag.name, flag.help);

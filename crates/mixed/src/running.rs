@@ -110,7 +110,7 @@ impl Mixed {
         };
         self.network.stage.send_replace(stage);
         tracing::info!(
-            "mixed mode has begun: etcd can no longer start on this member's files, and backups wait until all members run Sternpost"
+            "mixed mode has begun: etcd can no longer start on this member's files"
         );
         Ok(())
     }

@@ -9,11 +9,13 @@ use super::probe::Prober;
 use crate::{error::ApiError, member::exit_fatally, read::Reader, write::propose::Proposer};
 use anyhow::anyhow;
 use futures_util::future::join_all;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use sternpost_mixed::Mixed;
+use std::{cmp::Ordering, collections::BTreeMap, sync::Arc, time::Duration};
+use sternpost_mixed::{EtcdMember, Mixed};
 use sternpost_proto::{
     etcdserverpb::AlarmType,
-    internal::{AlarmChange, HashKvRequest, command::Verb, duties_client::DutiesClient},
+    internal::{
+        AlarmChange, HashKvRequest, HashKvResponse, command::Verb, duties_client::DutiesClient,
+    },
 };
 use sternpost_raft::peer::MemberConnection;
 use sternpost_storage::{HashKv, ReadView};
@@ -232,12 +234,7 @@ impl ConsistencyChecker {
         let mut has_caught_up = false;
         for _ in 0..LAG_ATTEMPTS {
             let answer = match member.etcd_member(id) {
-                Some(etcd) => etcd.hash_kv(revision).await.map_err(|error| {
-                    error
-                        .to_string()
-                        .ends_with(ETCD_FUTURE_REVISION)
-                        .then_some(ApiError::FutureRev)
-                }),
+                Some(etcd) => hash_of_etcd(&etcd, own).await,
                 None => {
                     let answer =
                         client.hash_kv(self.prober.request(id, HashKvRequest { revision }));
@@ -347,6 +344,23 @@ impl ConsistencyChecker {
         {
             tracing::warn!(%error, "leadership transfer failed; this corrupt member still leads");
         }
+    }
+}
+
+/// An etcd member's HashKV at the revision of `own`.
+async fn hash_of_etcd(etcd: &EtcdMember, own: &HashKv) -> Result<HashKvResponse, Option<ApiError>> {
+    // For its compact revision, etcd returns a cached hash of the history before the compaction. In
+    // an idle cluster that is the only revision, so ask for it as "the newest".
+    let is_cached = own.hash_revision == own.compact_revision;
+    let revision = if is_cached { 0 } else { own.hash_revision };
+    let found = etcd.hash_kv(revision).await.map_err(|error| {
+        let lags = error.to_string().ends_with(ETCD_FUTURE_REVISION);
+        lags.then_some(ApiError::FutureRev)
+    })?;
+    match found.hash_revision.cmp(&own.hash_revision) {
+        Ordering::Less => Err(Some(ApiError::FutureRev)),
+        Ordering::Equal => Ok(found),
+        Ordering::Greater => Err(None),
     }
 }
 

@@ -31,17 +31,31 @@ const RESEND_AFTER: Duration = Duration::from_secs(1);
 pub async fn run(proposer: Arc<Proposer>, checker: Arc<ConsistencyChecker>) {
     let member = &proposer.member;
     let Some(mixed) = member.mixed() else { return };
+    let once_decided = async {
+        mixed.decided().await;
+        report_waiting_flags(member);
+        compare(mixed, &checker).await;
+    };
     tokio::select! {
         () = mixed.ended() => {}
         () = mixed.removed() => member.role.set_removed(),
-        () = compare(mixed, &checker) => {}
+        () = once_decided => {}
         () = end_when_settled(mixed, &proposer, &checker) => {}
+    }
+}
+
+fn report_waiting_flags(member: &Member) {
+    let flags = member.config.flags_waiting_in_mixed_mode();
+    if !flags.is_empty() && member.mixed().is_some() {
+        tracing::warn!(
+            flags = flags.join(" "),
+            "these flags take effect when mixed mode ends, after all members have switched to Sternpost"
+        );
     }
 }
 
 /// Ends the process if this member's state differs from that of the majority.
 async fn compare(mixed: &Mixed, checker: &ConsistencyChecker) {
-    mixed.decided().await;
     let mut comparison = mixed.comparison();
     let (mut hashed, mut took) = (Instant::now(), Duration::ZERO);
     loop {
@@ -103,6 +117,9 @@ pub(super) async fn change_at(
     if let MembershipChange::Promote { id } = change {
         // Only the leader knows whether the learner has caught up.
         let token = actor.credentials().and_then(|it| it.token());
+        if token.is_none() && member.node.reads().view().auth().is_enabled() {
+            return Err(ForwardError::Refused(ApiError::PromoteAtLeader));
+        }
         let promoted = timeout_at(deadline, leader.promote(*id, token)).await;
         promoted
             .map_err(|_| ForwardError::OutcomeUnknown)?

@@ -8,6 +8,7 @@ use super::consistency::ConsistencyChecker;
 use crate::read::Reader;
 use std::{sync::Arc, time::Duration};
 use sternpost_datadir::takeover::TakeoverNote;
+use sternpost_storage::layout::{self, Marker};
 
 /// The pause after the first comparison without a match. It doubles each time, because a comparison
 /// reads the whole history.
@@ -24,7 +25,7 @@ pub async fn run(
     publish: impl Future<Output = ()>,
 ) {
     let member = &reader.member;
-    let path = TakeoverNote::path_in(&member.config.data_dir.join("member"));
+    let path = Marker::Takeover.path(&layout::member(&member.config.data_dir));
     // In mixed mode, no digest covers the changes since the takeover either.
     let is_due = |note: &TakeoverNote| !note.compared || member.mixed().is_some();
     if !TakeoverNote::read(&path).as_ref().is_some_and(is_due) {

@@ -11,6 +11,26 @@ use sternpost_proto::{
     internal::{LeaseGrant, command::Verb},
 };
 
+#[test]
+fn the_journal_holds_nothing_until_no_etcd_can_join() {
+    let mut store = Store::memory();
+    store.machine.keeps_journal = true;
+    store.machine.writer.cluster.etcd_members = crate::EtcdMembers::Followed;
+    let reads = store.machine.read_handle();
+    let held_after_compaction = |store: &mut Store| {
+        let revision = store.put("a", "1");
+        store.compact(revision).unwrap();
+        reads.journal().held_views().len()
+    };
+    store.put("a", "0");
+    store.machine.restart_journal();
+    assert_eq!(held_after_compaction(&mut store), 0);
+    assert_eq!(reads.journal().base(), None);
+    store.run(Verb::DigestBase(Default::default()));
+    assert_eq!(reads.journal().base(), Some(store.view().point()));
+    assert_eq!(held_after_compaction(&mut store), 1);
+}
+
 /// Returns entries of most kinds.
 fn entries(store: &mut Store) -> Vec<Entry> {
     let mut all = vec![store.next(EntryPayload::Blank)];

@@ -74,7 +74,7 @@ impl EtcdMember {
             }))
     }
 
-    /// The member's HashKV at a revision.
+    /// The member's HashKV at a revision; 0 stands for its newest one.
     pub async fn hash_kv(&self, revision: i64) -> anyhow::Result<HashKvResponse> {
         let request = self.0.http.request(Method::GET, "/members/hashkv");
         let body = json!({ "revision": revision }).to_string();
@@ -86,7 +86,11 @@ impl EtcdMember {
         let number = |name: &str| found[name].as_i64().unwrap_or(0);
         Ok(HashKvResponse {
             hash: number("hash") as u32,
-            hash_revision: revision,
+            // etcd 3.5 has no field for it.
+            hash_revision: match revision {
+                0 => found["header"]["revision"].as_i64().unwrap_or(0),
+                _ => revision,
+            },
             compact_revision: number("compact_revision"),
         })
     }
