@@ -29,6 +29,7 @@ if [ "${1:-}" = lint ]; then
 fi
 if [ "${1:-}" = clients ]; then
   command -v java >/dev/null || missing+=(default-jdk-headless)
+  compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
   command -v mvn >/dev/null || missing+=(maven)
   command -v npm >/dev/null || missing+=(npm)
   command -v protoc >/dev/null || missing+=(protobuf-compiler)

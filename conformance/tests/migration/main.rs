@@ -1,6 +1,8 @@
 //! Data moves between etcd and Sternpost, and between versions of Sternpost, without loss.
 
 mod database_file;
+mod features;
+mod manual;
 mod migrate;
 mod mixed;
 mod releases;
