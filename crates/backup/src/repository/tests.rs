@@ -121,9 +121,9 @@ async fn a_damaged_upload_is_detected() {
     let description = description(100_000);
     let saved = backups.describe_upload(name(1000), &description).await;
     let saved = saved.unwrap();
-    assert!(backups.has_sha256(&saved, &hex(&sent)).await.unwrap());
+    assert!(backups.has_sha256(&saved, &sent.sha256).await.unwrap());
     fs::write(dir.path().join(saved.to_string()), vec![8; 100_000]).unwrap();
-    assert!(!backups.has_sha256(&saved, &hex(&sent)).await.unwrap());
+    assert!(!backups.has_sha256(&saved, &sent.sha256).await.unwrap());
 }
 
 #[tokio::test]
