@@ -10,11 +10,12 @@ const MIB: u64 = 1 << 20;
 const LIMIT_MIN: u64 = 128 * MIB;
 /// The limit that is assumed if none was given or detected.
 const LIMIT_UNKNOWN: u64 = 8 << 30;
-/// The memory that the rest of a busy member needs next to its largest response.
-const BESIDE_RESPONSE: u64 = 176 * MIB;
+/// The program's code, its stacks and RocksDB's buffers.
+const PROGRAM: u64 = 44 * MIB;
+/// A pool of this size holds the largest message that gRPC can send.
+const POOL_MAX: u64 = 5 << 30;
 
-/// The shares of the memory limit, in bytes. What they leave is for the program itself, for the
-/// copies of a write on its way to the disk, and for the allocator.
+/// The sizes that follow from the memory limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryShares {
     /// The whole limit.
@@ -24,35 +25,28 @@ pub struct MemoryShares {
     pub cache: u64,
     /// The store's cache of values that ranges have read.
     pub values: u64,
-    /// Responses to reads, until they are sent.
-    pub reads: u64,
-    /// Responses to short reads, while `reads` is used up.
-    pub short_reads: u64,
-    /// Chunks of range streams. A client may pause a stream for long, so they must not delay `reads`.
-    pub streams: u64,
-    /// The largest response. If it is larger than `reads`, it has that share to itself.
-    pub response_max: u64,
-    /// Calls, requests and watches. Bursts of requests may take twice as much.
-    pub connections: u64,
+    /// All requests, responses and watches.
+    pub pool: u64,
+    /// Writes on their way to the disk, where each has several copies outside the pool.
+    pub writes: u64,
+    /// The largest decoded transaction. All members have to apply it, outside their pools.
+    pub transaction: u64,
 }
 
 impl MemoryShares {
-    /// Divides a limit. Most shares have a maximum, above which more memory would not help.
+    /// Divides a limit. The caches have a maximum, above which more memory would not help. A quarter
+    /// of what they leave is for temporary copies and for the allocator.
     pub fn of(limit: u64) -> Self {
         let limit = limit.max(LIMIT_MIN);
-        let response_max = limit.saturating_sub(BESIDE_RESPONSE);
+        let cache = (limit / 32 * 3).min(96 * MIB);
+        let values = (limit / 32).min(512 * MIB);
         Self {
             limit,
-            cache: (limit / 32 * 3).min(96 * MIB),
-            values: (limit / 32).min(512 * MIB),
-            reads: (limit / 4).min(768 * MIB),
-            short_reads: (limit / 32).min(64 * MIB),
-            streams: (limit / 16).min(512 * MIB),
-            // gRPC has 32 bits for the length of a message.
-            response_max: response_max
-                .clamp(limit / 4, limit / 16 * 7)
-                .min(u32::MAX.into()),
-            connections: (limit / 8).min(1024 * MIB),
+            cache,
+            values,
+            pool: ((limit - PROGRAM - cache * 5 / 3 - values) / 4 * 3).min(POOL_MAX),
+            writes: limit / 32,
+            transaction: (limit / 8).min(1024 * MIB),
         }
     }
 }
@@ -124,16 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn the_shares_fit_into_the_limit() {
-        for limit in (128..20_000).step_by(16).map(|mib| mib * MIB) {
-            let it = MemoryShares::of(limit);
-            let all = it.cache * 5 / 3
-                + it.values
-                + it.short_reads
-                + it.streams
-                + it.response_max
-                + 2 * it.connections;
-            assert!(all < limit && it.reads <= it.response_max, "{it:?}");
-        }
+    fn the_pool_has_the_documented_sizes() {
+        let pools = [128, 256, 500, 1024, 100_000].map(|it| MemoryShares::of(it * MIB).pool / MIB);
+        assert_eq!(pools, [45, 123, 271, 591, 5120]);
     }
 }

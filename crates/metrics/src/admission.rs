@@ -20,7 +20,7 @@ macro_rules! events {
 events! {
     /// A write waits for those in flight.
     WriteQueued = "delayed", "write_queue";
-    /// A write that returns values waits for others of its kind.
+    /// A write that returns values waits for memory.
     ResponseQueued = "delayed", "response_queue";
     /// A read waits for a thread.
     ReadQueued = "delayed", "read_queue";

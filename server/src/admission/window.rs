@@ -58,7 +58,7 @@ impl Window {
             self.size = min.max(self.size.saturating_sub(weight / 2));
         } else {
             // Even the smallest window is slow, so the disks or the network are.
-            self.base += (took - self.base) / 256;
+            self.base += (took - self.base) / (2 * min / weight.max(1)).clamp(4, 256) as u32;
         }
     }
 }
@@ -79,6 +79,13 @@ mod tests {
             window.size() / 100
         });
         sizes.skip(200_000).take(100_000).sum::<u64>() / 100_000
+    }
+
+    #[test]
+    fn a_few_large_writes_teach_it_a_slow_disk() {
+        let mut window = Window::between(2 << 20, 32 << 20);
+        (0..20).for_each(|_| window.adapt(1 << 20, Duration::from_millis(60), true));
+        assert!(window.size() > 8 << 20);
     }
 
     #[test]

@@ -164,7 +164,7 @@ async fn put(
         return Err(ApiError::UnexpectedAnswer.into());
     };
     answer.header = Some(member.header(outcome.revision));
-    Ok(ticket.reply(&actor, answer).await)
+    Ok(ticket.reply(&actor, answer))
 }
 
 async fn delete_range(
@@ -173,7 +173,7 @@ async fn delete_range(
     request: pb::DeleteRangeRequest,
 ) -> Result<Reply<pb::DeleteRangeResponse>, Status> {
     let (ticket, answer) = delete(&services, &actor, request).await?;
-    Ok(ticket.reply(&actor, answer).await)
+    Ok(ticket.reply(&actor, answer))
 }
 
 /// Deletes a key or a range of keys.
@@ -218,7 +218,7 @@ async fn txn(
     let cost = txn::check(&services, &request).await?;
     if !is_read_only(&request) {
         let (ticket, answer) = txn::write(&services, &actor, request, cost, memory).await?;
-        return Ok(ticket.reply(&actor, answer).await);
+        return Ok(ticket.reply(&actor, answer));
     }
     txn::read(&services, &actor, request).await
 }

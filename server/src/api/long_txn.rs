@@ -80,22 +80,21 @@ pub async fn answer(
     let answer = txn::response(services, outcome)?;
     let encode = move || encode_answer(&answer);
     let encoded = reader.pool.run_for(work, ReadClass::Short, encode).await?;
-    // Until it was encoded, the response was as large as the request.
     drop(memory);
-    Ok(ticket.reply_with(&actor, encoded.len(), || encoded).await)
+    Ok(ticket.reply_with(&actor, vec![encoded.into()]))
 }
 
-/// Returns the memory that the decoded transaction needs, or refuses it.
+/// Returns the memory that the decoded transaction and its equally large response need, or refuses it.
 fn admit(member: &Member, actor: &Actor, encoded: &[u8]) -> Result<usize, ApiError> {
-    let bytes_max = member.config.memory().connections as usize;
+    let bytes_max = member.config.memory().transaction as usize;
     let bytes = decoded_txn_bytes(encoded, bytes_max);
     let refusal = if bytes > bytes_max {
         ApiError::TooManyOps
-    } else if actor.account().refuses(bytes) {
+    } else if actor.account().refuses(2 * bytes) {
         // Transactions that arrived together have used up the memory.
         ApiError::RequestTooManyRequests
     } else {
-        return Ok(bytes);
+        return Ok(2 * bytes);
     };
     AdmissionEvent::MemoryRefused.count();
     Err(refusal)

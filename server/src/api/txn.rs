@@ -6,7 +6,7 @@ use crate::{
     actor::Actor,
     admission::{CALL_COST, Charges},
     error::ApiError,
-    memory::{CALL_BYTES, MemoryReservation},
+    memory::{CALL_BYTES, MemoryReservation, Use},
     read::ranges,
     rpc::{Reply, malformed},
     services::Services,
@@ -29,7 +29,7 @@ pub fn decode(encoded: Bytes) -> Result<pb::TxnRequest, Status> {
 
 /// Charges a decoded request to its connection, unless the charge for the call covers it.
 pub fn charge(actor: &Actor, bytes: usize) -> Option<Arc<MemoryReservation>> {
-    (bytes > CALL_BYTES).then(|| Arc::new(actor.account().charge(bytes)))
+    (bytes > CALL_BYTES).then(|| Arc::new(actor.account().charge(Use::Request, bytes)))
 }
 
 /// What a proposal keeps until it is applied, even if its client has gone.
@@ -82,21 +82,29 @@ pub async fn write<'a>(
     cost: u64,
     memory: Option<Arc<MemoryReservation>>,
 ) -> Result<(Ticket<'a>, pb::TxnResponse), Status> {
-    let Services {
-        member,
-        writes,
-        proposer,
-        ..
-    } = services;
+    let Services { member, writes, .. } = services;
     let mut ticket = writes
         .admit(actor, Demand::of_txn(member, actor, &request, cost))
         .await?;
+    let answer = propose(services, actor, &mut ticket, request, memory).await?;
+    Ok((ticket, answer))
+}
+
+/// Executes a transaction that has been admitted.
+pub async fn propose(
+    services: &Services,
+    actor: &Actor,
+    ticket: &mut Ticket<'_>,
+    request: pb::TxnRequest,
+    memory: Option<Arc<MemoryReservation>>,
+) -> Result<pb::TxnResponse, Status> {
+    let proposer = &services.proposer;
     let command = proposer.prepare(actor, Verb::Txn(request));
     let outcome = proposer
-        .propose_prepared(command, guard(&ticket, memory))
+        .propose_prepared(command, guard(ticket, memory))
         .await?;
     ticket.applied(actor, &outcome).await?;
-    Ok((ticket, response(services, outcome)?))
+    Ok(response(services, outcome)?)
 }
 
 /// The response to an applied transaction.

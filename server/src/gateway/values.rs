@@ -2,7 +2,7 @@
 
 use crate::{
     error::{ApiError, message_too_large},
-    memory::{ConnectionMemory, MemoryReservation},
+    memory::{ConnectionMemory, MemoryReservation, SMALL_MESSAGE_BYTES, Use},
 };
 use axum::{BoxError, body::Body};
 use bytes::{Bytes, BytesMut};
@@ -35,6 +35,10 @@ pub struct JsonValues {
     bytes_max: usize,
     /// Memory reservation for received bytes of an incomplete value.
     reservation: MemoryReservation,
+    /// Shows those bytes to the watchdog.
+    pinned: Option<MemoryReservation>,
+    /// A value up to this size is never refused. 0 until the first value has opened a stream.
+    unrefused_bytes: usize,
 }
 
 /// The status for invalid JSON, as grpc-gateway returns it.
@@ -51,13 +55,15 @@ impl JsonValues {
             scanned: 0,
             scanner: Scanner::default(),
             bytes_max: json_bytes_max(message_max),
-            reservation: ConnectionMemory::default().charge(0),
+            reservation: ConnectionMemory::default().charge(Use::Request, 0),
+            pinned: None,
+            unrefused_bytes: 0,
         }
     }
 
     /// Charges the buffered bytes of an incomplete value to the connection's memory account.
     pub fn on(mut self, account: &ConnectionMemory) -> Self {
-        self.reservation = account.charge(0);
+        self.reservation = account.charge(Use::Request, 0);
         self
     }
 
@@ -71,6 +77,7 @@ impl JsonValues {
             match self.scanner.find_end(&self.received[self.scanned..]) {
                 Ok(ScanResult::End(length)) => {
                     let value = self.take(self.scanned + length);
+                    (self.pinned, self.unrefused_bytes) = (None, SMALL_MESSAGE_BYTES);
                     return Poll::Ready(Some(Ok(value)));
                 }
                 Ok(ScanResult::Incomplete) => self.scanned = self.received.len(),
@@ -85,14 +92,16 @@ impl JsonValues {
                 let refusal = message_too_large(self.received.len(), self.bytes_max);
                 return Poll::Ready(Some(Err(refusal)));
             }
+            let account = &self.reservation.account;
+            if self.received.len() > self.unrefused_bytes && account.refuses(0) {
+                return Poll::Ready(Some(Err(ApiError::RequestTooManyRequests.into())));
+            }
+            self.pinned = Some(account.charge(Use::Pinned, self.received.len()));
             match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
                         self.received.extend_from_slice(&data);
                         self.reservation.set(self.received.len());
-                        if self.reservation.is_refused() {
-                            return Poll::Ready(Some(Err(ApiError::RequestTooManyRequests.into())));
-                        }
                     }
                 }
                 Some(Err(error)) => {
@@ -165,10 +174,10 @@ mod tests {
 
     #[tokio::test]
     async fn no_memory_is_reserved_between_values() {
-        let memory = crate::memory::MemoryBudget::with(1 << 20).account();
+        let memory = crate::memory::MemoryPool::new(1 << 20).account();
         let mut values = values(&["{}\n"]).on(&memory);
-        assert!(values.next().await.is_some() && memory.load().held > 0);
-        assert!(values.next().await.is_none() && memory.load().held == 0);
+        assert!(values.next().await.is_some() && memory.bytes(Use::Request) > 0);
+        assert!(values.next().await.is_none() && memory.bytes(Use::Request) == 0);
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@ use crate::{
     actor::{Actor, Connection},
     admission::Rates,
     error::ApiError,
-    memory::MemoryBudget,
+    memory::MemoryPool,
     rpc::{Admission, MethodPolicy},
 };
 use futures_util::future::BoxFuture;
@@ -52,7 +52,7 @@ pub struct Member {
     /// All metrics.
     pub metrics: Metrics,
     /// The memory budget of connections and watches.
-    pub memory: Arc<MemoryBudget>,
+    pub memory: Arc<MemoryPool>,
     /// The member and cluster ID.
     pub identity: Identity,
     /// The current leader. Async code can read it without holding a lock across an `await`.
@@ -99,7 +99,7 @@ impl Member {
             started: Instant::now(),
             history: History::default(),
             identity,
-            memory: MemoryBudget::new(config.memory()),
+            memory: MemoryPool::new(config.memory().pool),
             role: member_role,
             shedding: Shedding::default(),
             tokens,

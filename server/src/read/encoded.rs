@@ -2,7 +2,7 @@
 //! megabytes on an RPC thread would block the other connections of that thread.
 
 use super::Reader;
-use crate::{actor::Actor, error::ApiError, memory::ReadReservation};
+use crate::{actor::Actor, error::ApiError, memory::ResponseMemory};
 use bytes::Bytes;
 use std::sync::Arc;
 use sternpost_proto::etcdserverpb as pb;
@@ -52,7 +52,7 @@ impl Reader {
     }
 }
 
-fn attached(mut buffers: Vec<Bytes>, reservation: Option<ReadReservation>) -> Vec<Bytes> {
+fn attached(mut buffers: Vec<Bytes>, reservation: Option<ResponseMemory>) -> Vec<Bytes> {
     if let Some(reservation) = reservation {
         reservation.attach(&mut buffers);
     }

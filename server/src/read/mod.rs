@@ -289,14 +289,10 @@ fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
     Weight::TryInline(all, budget)
 }
 
-/// The operations of both branches.
-fn branches(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
-    request.success.iter().chain(&request.failure)
-}
-
 /// The ranges of both branches.
 pub fn ranges(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RangeRequest> {
-    branches(request).filter_map(|operation| match &operation.request {
+    let operations = request.success.iter().chain(&request.failure);
+    operations.filter_map(|operation| match &operation.request {
         Some(Request::RequestRange(range)) => Some(range),
         _ => None,
     })

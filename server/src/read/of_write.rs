@@ -1,24 +1,25 @@
 //! Memory for the values that a write returns: ranges in a transaction, and `prev_kv`.
 //!
 //! Such a response is built when the entry is applied, where no local limit may change the result.
-//! So it is measured before the write is proposed. The values of a few single keys are not, since
-//! that would slow down every conditional update. A queue limits how many of those are built at once.
+//! So its memory is reserved before the write is proposed: for the largest possible values while the
+//! pool has that to spare, and otherwise for their measured size.
 
-use super::{ReadClass, Reader, branches, may_range, response_too_large};
+use super::{ReadClass, Reader, may_range, response_too_large};
 use crate::{
-    actor::Actor,
+    actor::{Actor, Principal},
     admission::Flow,
     error::ApiError,
-    memory::{ReadReservation, SMALL_MESSAGE_BYTES},
+    memory::{CALL_BYTES, ResponseMemory},
 };
 use bytes::Bytes;
 use prost::Message as _;
+use sternpost_metrics::AdmissionEvent::ResponseQueued;
 use sternpost_proto::{
     etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request},
     every_operation,
     mvccpb::KeyValue,
 };
-use sternpost_storage::{EncodedResponse, Growth};
+use sternpost_storage::{EncodedResponse, Growth, ReadView};
 
 /// The values exist twice while the response is encoded.
 const COPIES: usize = 2;
@@ -26,11 +27,8 @@ const COPIES: usize = 2;
 const KEY_BYTES: usize = size_of::<KeyValue>();
 /// That list has room for at least four keys.
 const RANGE_BYTES: usize = 2 * KEY_BYTES;
-/// A response isn't measured if it can't exceed this fraction of the largest response.
-const UNMEASURED_DIVISOR: usize = 8;
-
-/// The single keys of a transaction with at most this many operations are not measured.
-const FEW_OPERATIONS: usize = 4;
+/// This many single keys are measured on the RPC thread.
+const INLINE_KEYS_MAX: usize = 4;
 
 /// The values that a write may return.
 #[derive(Default)]
@@ -40,38 +38,75 @@ pub struct Returned {
     written_bytes: usize,
 }
 
-/// The values that a deletion of several keys returns.
-pub fn returned_by_delete(delete: &pb::DeleteRangeRequest) -> Returned {
-    let is_large = delete.prev_kv && !delete.range_end.is_empty();
-    Returned {
-        ranges: Vec::from_iter(is_large.then(|| range_of(&delete.key, &delete.range_end))),
-        written_bytes: 0,
+impl Returned {
+    /// The values that a put or a deletion returns.
+    pub fn previous(prev_kv: bool, key: &Bytes, range_end: &Bytes) -> Self {
+        Self {
+            ranges: Vec::from_iter(prev_kv.then(|| range_of(key, range_end))),
+            written_bytes: 0,
+        }
     }
-}
 
-/// The values that a transaction may return, in either branch.
-pub fn returned_by_txn(txn: &pb::TxnRequest) -> Returned {
-    let is_single = |operation: &pb::RequestOp| match &operation.request {
-        Some(Request::RequestRange(range)) => range.range_end.is_empty(),
-        Some(Request::RequestDeleteRange(delete)) => delete.range_end.is_empty(),
-        Some(Request::RequestTxn(_)) => false,
-        Some(Request::RequestPut(_)) | None => true,
-    };
-    let mut ranges = Vec::new();
-    if branches(txn).count() > FEW_OPERATIONS || !branches(txn).all(is_single) {
-        push_returned(txn, &mut ranges);
+    /// The values that a transaction may return, in either branch.
+    pub fn by_txn(txn: &pb::TxnRequest) -> Self {
+        let ranges = Vec::from_iter(every_operation(txn).filter_map(|request| match request {
+            Request::RequestRange(it) if !it.count_only => Some(it.clone()),
+            Request::RequestPut(it) if it.prev_kv => Some(range_of(&it.key, &Bytes::new())),
+            Request::RequestDeleteRange(it) if it.prev_kv => Some(range_of(&it.key, &it.range_end)),
+            _ => None,
+        }));
+        // Kubernetes' update puts in one branch, and reads in the other.
+        let is_one_step = |branch: &[pb::RequestOp]| match branch {
+            [only] => !matches!(only.request, Some(Request::RequestTxn(_))),
+            _ => branch.is_empty(),
+        };
+        let reads_no_put =
+            ranges.is_empty() || is_one_step(&txn.success) && is_one_step(&txn.failure);
+        Self {
+            written_bytes: if reads_no_put {
+                0
+            } else {
+                written_bytes(txn, &ranges)
+            },
+            ranges,
+        }
     }
-    Returned {
-        written_bytes: written_bytes(txn, &ranges),
-        ranges,
+
+    fn keys_max(&self, view: &ReadView) -> usize {
+        let keys = self.ranges.iter().map(|range| match range.limit {
+            _ if range.range_end.is_empty() => 1,
+            1.. => range.limit as usize,
+            _ if range.revision > 0 => usize::MAX,
+            _ => view.count_at_most(&range.key, &range.range_end) as usize,
+        });
+        keys.fold(0, usize::saturating_add)
+    }
+
+    /// Stops above `bytes_max`.
+    fn measure(self, principal: &Principal, view: &ReadView, bytes_max: usize) -> usize {
+        let mut all = self.written_bytes;
+        for range in self.ranges {
+            if all <= bytes_max && may_range(principal, view, &range).is_ok() {
+                let in_key_order = pb::RangeRequest {
+                    // Sorting by value loads the values.
+                    keys_only: range.keys_only && range.sort_target() != SortTarget::Value,
+                    sort_order: 0,
+                    sort_target: 0,
+                    ..range
+                };
+                let mut answer = EncodedResponse::default();
+                let mut grow = |bytes| Growth::measure_up_to(bytes_max, all + bytes);
+                // The write reports its own errors.
+                let _ = view.encode_range(&in_key_order, &mut answer, &mut grow);
+                all += answer.bytes() + RANGE_BYTES + answer.keys() * KEY_BYTES;
+            }
+        }
+        all
     }
 }
 
 /// See [`Returned::written_bytes`]. A transaction may have 100,000 of both, so the puts are sorted.
 fn written_bytes(txn: &pb::TxnRequest, ranges: &[pb::RangeRequest]) -> usize {
-    if ranges.is_empty() {
-        return 0;
-    }
     let puts = every_operation(txn).filter_map(|request| match request {
         Request::RequestPut(put) => Some((&put.key, KEY_BYTES + put.encoded_len())),
         _ => None,
@@ -94,22 +129,6 @@ fn written_bytes(txn: &pb::TxnRequest, ranges: &[pb::RangeRequest]) -> usize {
     ranges.iter().map(bytes_in).sum()
 }
 
-fn push_returned(txn: &pb::TxnRequest, ranges: &mut Vec<pb::RangeRequest>) {
-    for request in branches(txn).filter_map(|it| it.request.as_ref()) {
-        match request {
-            Request::RequestRange(range) if !range.count_only => ranges.push(range.clone()),
-            Request::RequestPut(put) if put.prev_kv => {
-                ranges.push(range_of(&put.key, &Bytes::new()))
-            }
-            Request::RequestDeleteRange(it) if it.prev_kv => {
-                ranges.push(range_of(&it.key, &it.range_end))
-            }
-            Request::RequestTxn(nested) => push_returned(nested, ranges),
-            _ => {}
-        }
-    }
-}
-
 fn range_of(key: &Bytes, range_end: &Bytes) -> pb::RangeRequest {
     pb::RangeRequest {
         key: key.clone(),
@@ -124,69 +143,41 @@ impl Reader {
         &self,
         actor: &Actor,
         returned: Returned,
-    ) -> Result<Option<ReadReservation>, ApiError> {
+    ) -> Result<Option<ResponseMemory>, ApiError> {
         if returned.ranges.is_empty() {
             return Ok(None);
         }
-        Box::pin(self.measure_and_reserve(actor, returned)).await
+        let keys = returned.keys_max(&self.member.node.reads().view());
+        let bytes_max = keys.saturating_mul(self.member.config.max_request_bytes);
+        match actor
+            .account()
+            .spare(bytes_max.saturating_add(returned.written_bytes))
+        {
+            None => Box::pin(self.reserve_measured(actor, returned, keys)).await,
+            spare => Ok(spare),
+        }
     }
 
-    async fn measure_and_reserve(
+    async fn reserve_measured(
         &self,
         actor: &Actor,
-        Returned {
-            ranges,
-            written_bytes,
-        }: Returned,
-    ) -> Result<Option<ReadReservation>, ApiError> {
+        returned: Returned,
+        keys: usize,
+    ) -> Result<Option<ResponseMemory>, ApiError> {
         let (account, principal) = (actor.account(), actor.principal());
-        let (view, bytes_max) = (
-            self.member.node.reads().view(),
-            account.response_max() / COPIES,
-        );
-        let keys = ranges.iter().map(|range| match range.limit {
-            _ if range.range_end.is_empty() => 1,
-            1.. => range.limit as usize,
-            _ if range.revision > 0 => usize::MAX,
-            _ => view.count_at_most(&range.key, &range.range_end) as usize,
-        });
-        let keys = keys.fold(0, usize::saturating_add);
-        if keys
-            .saturating_mul(self.member.config.max_request_bytes)
-            .saturating_add(written_bytes)
-            <= bytes_max / UNMEASURED_DIVISOR
-        {
-            return Ok(None);
-        }
-        let flow = Flow::of(&self.member, actor, &ranges[0].key);
-        let measure = move || {
-            let mut all = written_bytes;
-            for range in ranges {
-                if all <= bytes_max && may_range(&principal, &view, &range).is_ok() {
-                    let in_key_order = pb::RangeRequest {
-                        // Sorting by value loads the values.
-                        keys_only: range.keys_only && range.sort_target() != SortTarget::Value,
-                        sort_order: 0,
-                        sort_target: 0,
-                        ..range
-                    };
-                    let mut answer = EncodedResponse::default();
-                    let mut grow = |bytes| Growth::measure_up_to(bytes_max, all + bytes);
-                    // The write reports its own errors.
-                    let _ = view.encode_range(&in_key_order, &mut answer, &mut grow);
-                    all += answer.bytes() + RANGE_BYTES + answer.keys() * KEY_BYTES;
-                }
-            }
-            all
+        let (view, ranges) = (self.member.node.reads().view(), &returned.ranges);
+        let is_long = keys > INLINE_KEYS_MAX || ranges.iter().any(|it| !it.range_end.is_empty());
+        let work = is_long.then(|| (Flow::of(&self.member, actor, &ranges[0].key), keys as u64));
+        let bytes_max = account.response_max() / COPIES;
+        let measure = move || returned.measure(&principal, &view, bytes_max);
+        let bytes = match work {
+            Some(work) => self.pool.run_for(work, ReadClass::Writes, measure).await?,
+            None => measure(),
         };
-        match self
-            .pool
-            .run_for((flow, keys as u64), ReadClass::Writes, measure)
-            .await?
-        {
-            bytes if bytes > bytes_max => Err(response_too_large()),
-            bytes if bytes <= SMALL_MESSAGE_BYTES => Ok(None),
-            bytes => account.reserve_read(bytes * COPIES).await.map(Some),
+        match bytes {
+            ..=CALL_BYTES => Ok(None),
+            _ if bytes > bytes_max => Err(response_too_large()),
+            _ => Ok(Some(account.reserve(bytes * COPIES, ResponseQueued).await?)),
         }
     }
 }
@@ -223,22 +214,6 @@ mod tests {
                 written_bytes(&txn, &[range.clone(), range]),
                 2 * puts * (KEY_BYTES + 10),
                 "{key}..{end}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_deletion_is_measured_only_if_it_returns_a_range() {
-        for (range_end, prev_kv, ranges) in [("l", true, 1), ("l", false, 0), ("", true, 0)] {
-            let delete = pb::DeleteRangeRequest {
-                key: "k".into(),
-                range_end: range_end.into(),
-                prev_kv,
-            };
-            assert_eq!(
-                returned_by_delete(&delete).ranges.len(),
-                ranges,
-                "{delete:?}"
             );
         }
     }

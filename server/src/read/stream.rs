@@ -6,7 +6,7 @@ use crate::{
     actor::Actor,
     admission::Flow,
     error::ApiError,
-    memory::{ConnectionMemory, ReadReservation, SHORT_RESPONSE_BYTES},
+    memory::{ConnectionMemory, ResponseMemory, SHORT_RESPONSE_BYTES},
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
@@ -16,6 +16,7 @@ use std::{
     pin::Pin,
     sync::{Arc, Weak},
 };
+use sternpost_metrics::AdmissionEvent::MemoryAwaited;
 use sternpost_proto::etcdserverpb::{self as pb, range_request::SortTarget};
 use sternpost_raft::ChangeItem;
 use sternpost_storage::{RangeCursor, StateChange};
@@ -230,7 +231,10 @@ impl ChunkedRange {
     /// Returns the next chunk, and the rest of the stream unless this was the last chunk.
     async fn next(self) -> Result<(Bytes, Option<Self>), ApiError> {
         // The last key of a chunk may exceed the limit by a whole value.
-        let reservation = self.account.reserve_chunk(2 * self.bytes_max).await?;
+        let reservation = self
+            .account
+            .reserve(2 * self.bytes_max, MemoryAwaited)
+            .await?;
         let reader = self.reader.clone();
         reader
             .pool
@@ -240,7 +244,7 @@ impl ChunkedRange {
             .await?
     }
 
-    fn read(mut self, reservation: ReadReservation) -> Result<(Bytes, Option<Self>), ApiError> {
+    fn read(mut self, reservation: ResponseMemory) -> Result<(Bytes, Option<Self>), ApiError> {
         self.check_compaction()?;
         let chunk = self.read_chunk()?;
         let is_last = chunk.header.is_some();

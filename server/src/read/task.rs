@@ -1,18 +1,18 @@
-//! Runs a read within the limits of its thread, and within the memory for reads.
+//! Runs a read within the limits of its thread, and within the memory pool.
 
 use super::{ReadClass, Reader, Weight, response_too_large, throttle::Throttle};
 use crate::{
     actor::Actor,
     admission::Flow,
     error::ApiError,
-    memory::{ConnectionMemory, ReadReservation, SHORT_RESPONSE_BYTES, SMALL_MESSAGE_BYTES},
+    memory::{ConnectionMemory, ResponseMemory, SHORT_RESPONSE_BYTES},
 };
 use bytes::Bytes;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use sternpost_metrics::Metrics;
+use sternpost_metrics::{AdmissionEvent, Metrics};
 use sternpost_storage::{Grow, Growth, ReadBudget, ReadView};
 use sternpost_telemetry::traces;
 
@@ -27,7 +27,7 @@ const UNTHROTTLED_BYTES: usize = 1 << 20;
 /// The result of a read, and its size in bytes.
 pub type Read<T> = Result<(T, usize), ApiError>;
 /// The result of a read. Unless it is small, it comes with its memory.
-pub type Reserved<T> = Result<(T, Option<ReadReservation>), ApiError>;
+pub type Reserved<T> = Result<(T, Option<ResponseMemory>), ApiError>;
 /// Records the duration of a read, and whether it succeeded.
 pub type Observe = fn(&Metrics, bool, Duration);
 
@@ -60,10 +60,10 @@ where
         weight: Weight,
     ) -> Reserved<T> {
         let _span = traces::enter("read");
-        let account = || actor.account();
+        let account = actor.account();
         let (keys, attempt) = match weight {
-            Weight::Point => (1, self.point(&view, account)),
-            Weight::TryInline(keys, budget) => (keys, self.bounded(&view, budget, account)),
+            Weight::Point => (1, self.point(&view, &account)),
+            Weight::TryInline(keys, budget) => (keys, self.bounded(&view, budget, &account)),
             Weight::Long(keys) => (keys, Attempt::TooLong),
         };
         if let Attempt::Done(result) = attempt {
@@ -72,7 +72,7 @@ where
         // A read on the pool takes a new view when it starts, so don't pin this view while waiting.
         drop(view);
         let flow = Flow::of(&self.reader.member, actor, &key);
-        Box::pin(self.on_pool(account(), (flow, keys), attempt)).await
+        Box::pin(self.on_pool(account, (flow, keys), attempt)).await
     }
 
     async fn on_pool(
@@ -84,7 +84,7 @@ where
         let reader = self.reader.clone();
         if matches!(attempt, Attempt::TooLong) && keys <= SHORT_READ.rows {
             let account = account.clone();
-            let short = move || (self.bounded(&self.view(), SHORT_READ, || account), self);
+            let short = move || (self.bounded(&self.view(), SHORT_READ, &account), self);
             (attempt, self) = reader
                 .pool
                 .run_for((flow, keys), ReadClass::Short, short)
@@ -103,14 +103,16 @@ where
                     }
                     return result;
                 }
-                Attempt::TooLong => account.begin_read(),
+                Attempt::TooLong => account.response(0),
                 Attempt::Needs(bytes) if bytes > bytes_max => {
                     return Err(response_too_large());
                 }
                 Attempt::Needs(bytes) => {
                     // The range may grow meanwhile. Doubling bounds the number of attempts.
                     reserved = (bytes + bytes / 16).max(2 * reserved).min(bytes_max);
-                    account.reserve_read(reserved).await?
+                    account
+                        .reserve(reserved, AdmissionEvent::MemoryAwaited)
+                        .await?
                 }
             };
             let read = move || (self.growing(reservation, bytes_max), self);
@@ -122,10 +124,10 @@ where
         self.reader.member.node.reads().view()
     }
 
-    fn point(&self, view: &ReadView, account: impl FnOnce() -> ConnectionMemory) -> Attempt<T> {
+    fn point(&self, view: &ReadView, account: &ConnectionMemory) -> Attempt<T> {
         let started = Instant::now();
         let read = (self.read)(view, &mut |_| Growth::Keep);
-        self.finish(read, started, || account().begin_read())
+        self.finish(read, started, account.response(0))
     }
 
     /// Reads within `budget`, which also bounds the memory until it is reserved at the end.
@@ -133,7 +135,7 @@ where
         &self,
         view: &ReadView,
         budget: ReadBudget,
-        account: impl FnOnce() -> ConnectionMemory,
+        account: &ConnectionMemory,
     ) -> Attempt<T> {
         let started = Instant::now();
         let bounded = view.with_budget(budget);
@@ -141,11 +143,11 @@ where
         if bounded.budget_exceeded() {
             return Attempt::TooLong;
         }
-        self.finish(read, started, || account().begin_read())
+        self.finish(read, started, account.response(0))
     }
 
     /// Reserves memory while the response grows. If there is no more, the rest is only measured.
-    fn growing(&self, mut reservation: ReadReservation, bytes_max: usize) -> Attempt<T> {
+    fn growing(&self, mut reservation: ResponseMemory, bytes_max: usize) -> Attempt<T> {
         let (started, mut throttle) = (Instant::now(), Throttle::new(&self.reader));
         let mut needed = None;
         let read = (self.read)(&self.view(), &mut |bytes| {
@@ -160,20 +162,15 @@ where
         });
         match (needed, read) {
             (Some(needed), Ok((_incomplete, bytes))) => Attempt::Needs(needed.max(bytes)),
-            (_, read) => self.finish(read, started, || reservation),
+            (_, read) => self.finish(read, started, reservation),
         }
     }
 
-    fn finish(
-        &self,
-        read: Read<T>,
-        started: Instant,
-        reservation: impl FnOnce() -> ReadReservation,
-    ) -> Attempt<T> {
+    fn finish(&self, read: Read<T>, started: Instant, reservation: ResponseMemory) -> Attempt<T> {
         let mut reserved = None;
         if let Ok((_, bytes)) = read
-            && bytes > SMALL_MESSAGE_BYTES
-            && !reserved.insert(reservation()).try_grow(bytes)
+            && reservation.account().needs_reservation(bytes)
+            && !reserved.insert(reservation).try_grow(bytes)
         {
             return Attempt::Needs(bytes);
         }

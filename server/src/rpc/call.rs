@@ -1,18 +1,24 @@
 //! The state of an admitted call, which its request body, its handler and its response body share.
 
-use super::{Admission, MethodPolicy, codec::Reply, policy::method_policy, recorder::CallRecorder};
+use super::{
+    Admission, MethodPolicy,
+    codec::Reply,
+    policy::{is_vital, method_policy},
+    recorder::CallRecorder,
+};
 use crate::{
     actor::Actor,
     error::ApiError,
-    memory::{CALL_BYTES, ConnectionMemory, MemoryReservation, SMALL_MESSAGE_BYTES},
+    memory::{CALL_BYTES, ConnectionMemory, MemoryReservation, Use},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
 use sternpost_metrics::{AdmissionEvent, Method};
+use sternpost_proto::sternpostpb::TrafficRow;
 use sternpost_telemetry::traces::CallTrace;
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// Larger messages of a stream bypass tonic's buffer. The limit is low, because thousands of streams
 /// each keep the largest buffer that they ever needed.
@@ -84,6 +90,26 @@ impl RequestContext {
     }
 }
 
+/// Refuses a call if its connection holds too much. The bytes of its request are already charged.
+pub fn check_memory(
+    account: &ConnectionMemory,
+    method: &Method,
+    request_bytes: usize,
+) -> Result<(), Status> {
+    let has_reserve =
+        || request_bytes <= CALL_BYTES && is_vital(&method.path) && !account.refuses_vital();
+    if account.refuses(0) && !has_reserve() {
+        AdmissionEvent::MemoryRefused.count();
+        let refusal = ApiError::RequestTooManyRequests;
+        return Err(match method.client_streams {
+            // After any other code, a Go client that resumes its watches closes them for good.
+            true => Status::unavailable(refusal.text()),
+            false => refusal.into(),
+        });
+    }
+    Ok(())
+}
+
 impl Call {
     /// Charges a new call to its connection.
     pub fn new(recorder: CallRecorder, account: ConnectionMemory) -> Arc<Self> {
@@ -91,7 +117,7 @@ impl Call {
             method: recorder.method().clone(),
             state: Mutex::new(CallState {
                 recorder,
-                charge: account.charge(CALL_BYTES),
+                charge: account.charge(Use::Request, CALL_BYTES),
                 large: None,
             }),
             account,
@@ -99,29 +125,30 @@ impl Call {
     }
 
     /// Charges a request, or the received part of one, until the call ends.
-    pub fn hold(&self, bytes: usize) -> Result<(), ApiError> {
-        if self.account.refuses_call(&self.method.path, bytes) {
-            AdmissionEvent::MemoryRefused.count();
-            return Err(ApiError::RequestTooManyRequests);
-        }
+    pub fn hold(&self, bytes: usize) {
         // The charge for the call itself covers a short request.
         if bytes > CALL_BYTES / 4 {
             let charge = &mut self.state.lock().charge;
             charge.set(charge.bytes().max(CALL_BYTES + bytes));
         }
-        Ok(())
     }
 
     /// Charges and records the only request of a call.
-    pub fn record_request(&self, message: &Bytes) -> Result<(), ApiError> {
+    pub fn record_request(&self, message: &Bytes) -> Result<(), Status> {
         self.state.lock().recorder.record_request(message);
-        self.hold(message.len())
+        self.hold(message.len());
+        check_memory(&self.account, &self.method, message.len())
     }
 
     /// The spans of the call, if it is sampled.
     #[cold]
     pub fn trace(&self) -> Option<Arc<CallTrace>> {
         self.state.lock().recorder.trace.clone()
+    }
+
+    /// See [`CallRecorder::waiting_row`].
+    pub fn waiting_row(&self) -> Option<TrafficRow> {
+        self.state.lock().recorder.waiting_row()
     }
 
     /// Records the size of response messages.
@@ -136,12 +163,10 @@ impl Call {
 
     /// Whether a response has to bypass tonic's buffer.
     pub fn is_large<A: Message>(&self, reply: &Reply<A>) -> bool {
-        reply.len()
-            > if self.method.streams {
-                STREAM_MESSAGE_BYTES
-            } else {
-                SMALL_MESSAGE_BYTES
-            }
+        match self.method.streams {
+            true => reply.len() > STREAM_MESSAGE_BYTES,
+            false => self.account.needs_reservation(reply.len()),
+        }
     }
 
     /// Keeps a large response for the response body, and returns its placeholder.

@@ -131,7 +131,7 @@ impl<Q: Message + Default> Stream for Requests<Q> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let received = ready!(self.messages.poll_next_unpin(cx)?);
         Poll::Ready(received.map(|received| {
-            self.call.hold(received.0.len())?;
+            self.call.hold(received.0.len());
             if traces::is_enabled()
                 && let Some(trace) = self.call.trace()
             {

@@ -40,8 +40,8 @@ impl LargeMessage {
         buffers: Vec<Bytes>,
         account: ConnectionMemory,
     ) -> Result<Self, Status> {
-        let (bytes, mut reservation) = (length(&buffers), account.begin_read());
-        if account.is_budget_exceeded() || !reservation.try_grow(bytes) {
+        let (bytes, mut reservation) = (length(&buffers), account.response(0));
+        if account.is_short() || !reservation.try_grow(bytes) {
             return Self::plain(buffers);
         }
         let compress = move || {

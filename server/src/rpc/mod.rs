@@ -19,6 +19,7 @@
 //! The metrics count every call exactly once, even if the client cancels it, except for an oversized
 //! unary request. All functions that read or write keys require the [`Actor`].
 
+mod buffers;
 mod call;
 mod codec;
 mod frames;
@@ -28,6 +29,7 @@ mod handler;
 mod headers;
 mod large;
 mod limits;
+mod older_clients;
 mod policy;
 mod recorder;
 mod request_body;
@@ -35,7 +37,9 @@ mod response_body;
 mod router;
 mod slow;
 mod spans;
+mod waiting;
 
+pub use buffers::encode_in_buffers;
 pub use codec::{Codec, Received, Reply, decode, malformed};
 pub use frames::{PREFIX_LEN, prefix};
 pub use handler::{
@@ -46,6 +50,7 @@ pub use policy::MethodPolicy;
 pub use response_body::ResponseBody;
 pub use router::Router;
 pub use slow::SlowCallLog;
+pub use waiting::waiting_calls;
 
 use crate::{
     actor::{Actor, Client, Connection},
@@ -69,7 +74,7 @@ use std::{
 };
 use sternpost_auth::Credentials;
 use sternpost_inspect::{Usage, traffic::Traffic};
-use sternpost_metrics::{AdmissionEvent, Method, Metrics};
+use sternpost_metrics::{Method, Metrics};
 use sternpost_telemetry::traces::{self, CallTrace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -160,11 +165,18 @@ pub fn ready_response(response: http::Response<ResponseBody>) -> ResponseFuture 
 
 impl RpcServer {
     /// Serves one call that arrived on this connection.
-    pub fn answer<B>(
-        &self,
-        mut request: http::Request<B>,
-        connection: &Connection,
-    ) -> ResponseFuture
+    pub fn answer<B>(&self, request: http::Request<B>, connection: &Connection) -> ResponseFuture
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+    {
+        if older_clients::is_older(request.headers()) && self.admission.is_learner() {
+            return older_clients::with_older_code(self.dispatch(request, connection));
+        }
+        self.dispatch(request, connection)
+    }
+
+    fn dispatch<B>(&self, mut request: http::Request<B>, connection: &Connection) -> ResponseFuture
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,
@@ -238,12 +250,8 @@ impl RpcServer {
             let user = Box::new(move || credentials.as_ref()?.resolved_user().cloned());
             recorder.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
         }
-        let checked = if connection.account.refuses_call(&method.path, 0) {
-            AdmissionEvent::MemoryRefused.count();
-            Err(ApiError::RequestTooManyRequests.into())
-        } else {
-            self.check(method, headers, deadline)
-        };
+        let checked = call::check_memory(&connection.account, method, 0)
+            .and_then(|()| self.check(method, headers, deadline));
         if let Err(status) = checked {
             recorder.finish(status.code());
             return Err(status);
@@ -298,11 +306,15 @@ async fn respond(
     call: Arc<Call>,
     mut limits: CallLimits,
 ) -> http::Response<ResponseBody> {
+    let mut listed = None;
     let response = poll_fn(|cx| match response.as_mut().poll(cx) {
         Poll::Ready(Ok(response)) => Poll::Ready(response),
-        Poll::Pending => limits
-            .poll_abort(cx)
-            .map(|error| Status::from(error).into_http()),
+        Poll::Pending => {
+            listed.get_or_insert_with(|| waiting::WaitingCall::new(&call));
+            limits
+                .poll_abort(cx)
+                .map(|error| Status::from(error).into_http())
+        }
     });
     let response = response.await;
     if let Some(code) = headers::status(response.headers()) {

@@ -58,6 +58,16 @@ pub fn needs_cluster(path: &str) -> bool {
     path == "/etcdserverpb.Maintenance/Alarm" || !local.iter().any(|it| path.starts_with(it))
 }
 
+/// Whether this method may use the memory reserve: keep-alives, health checks and operators' calls.
+pub fn is_vital(path: &str) -> bool {
+    !needs_cluster(path)
+        || path.starts_with("/etcdserverpb.Cluster/")
+        || path.starts_with("/sternpostpb.")
+        || ["/LeaseKeepAlive", "/Alarm", "/Compact"]
+            .iter()
+            .any(|it| path.ends_with(it))
+}
+
 /// Whether a member that sheds its clients serves some of these calls. The handler then decides.
 pub fn sheds_in_handler(path: &str) -> bool {
     matches!(

@@ -5,10 +5,13 @@
 //! megabytes. It therefore gets only complete messages.
 
 use super::{
-    call::Call,
+    call::{Call, check_memory},
     frames::{Frames, PREFIX_LEN},
 };
-use crate::error::message_too_large;
+use crate::{
+    error::message_too_large,
+    memory::{MemoryReservation, SMALL_MESSAGE_BYTES, Use},
+};
 use bytes::{Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use http_body::{Body, Frame};
@@ -30,6 +33,8 @@ pub struct RequestBody {
     message_max: usize,
     /// Received bytes that tonic doesn't get yet.
     withheld: BytesMut,
+    /// Shows them to the watchdog.
+    pinned: Option<MemoryReservation>,
 }
 
 impl RequestBody {
@@ -41,6 +46,7 @@ impl RequestBody {
             frames: Frames::default(),
             message_max,
             withheld: BytesMut::new(),
+            pinned: None,
         }
     }
 
@@ -63,7 +69,12 @@ impl RequestBody {
         if passed == all && self.withheld.is_empty() {
             return Ok(data);
         }
-        self.call.hold(all)?;
+        self.call.hold(all);
+        self.pinned = Some(self.call.account.charge(Use::Pinned, all - passed));
+        // A refusal would end all watches of a stream. No ordinary request of a stream is that large.
+        if !method.client_streams || all - passed > SMALL_MESSAGE_BYTES {
+            check_memory(&self.call.account, method, all)?;
+        }
         self.withheld.extend_from_slice(&data);
         if passed == 0 {
             return Ok(Bytes::new());
@@ -95,7 +106,7 @@ impl Body for RequestBody {
                     Bytes::new()
                 }
                 None => {
-                    this.body = None;
+                    (this.body, this.pinned) = (None, None);
                     take(&mut this.withheld).freeze()
                 }
             };

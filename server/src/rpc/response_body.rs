@@ -9,7 +9,7 @@ use super::{
     large::LargeMessage,
     limits::{CallLimits, UnsentBuffers},
 };
-use crate::memory::{UnsentKind, holding};
+use crate::memory::{Use, holding};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
@@ -70,10 +70,10 @@ impl CallBody {
     /// frame that needs no batch as it is.
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Status>> {
         let mut batch_max = BATCH_BYTES;
-        if let Some((_, unsent)) = &self.stream
-            && self.call.account.is_budget_exceeded()
-        {
-            ready!(unsent.poll_sent(cx));
+        if self.call.account.is_short() {
+            if let Some((_, unsent)) = &self.stream {
+                ready!(unsent.poll_sent(cx));
+            }
             batch_max = YIELD_BYTES;
         }
         while self.batch.len() < batch_max
@@ -154,7 +154,7 @@ impl CallBody {
 
     /// A frame that holds `bytes` of the connection's memory until it is sent.
     fn charged(&self, bytes: usize, data: Bytes) -> Frame<Bytes> {
-        let charge = || self.call.account.charge(bytes);
+        let charge = || self.call.account.charge(Use::Unsent, bytes);
         Frame::data(match &self.stream {
             Some((_, unsent)) => holding(data, (unsent.add(), charge())),
             None if bytes > STREAM_MESSAGE_BYTES => holding(data, charge()),
@@ -167,10 +167,7 @@ impl CallBody {
         let Some((_, unsent)) = &self.stream else {
             return Frame::data(data);
         };
-        let mark = self
-            .call
-            .account
-            .mark_unsent(UnsentKind::Stream, data.len());
+        let mark = self.call.account.charge(Use::Pinned, data.len());
         Frame::data(holding(data, (unsent.add(), mark)))
     }
 

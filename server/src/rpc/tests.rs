@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     api::generated::watch_server::{Watch, WatchServer},
     listener_service::ListenerService,
-    memory::MemoryBudget,
+    memory::{MemoryPool, Use},
 };
 use futures_util::{StreamExt as _, poll, stream};
 use http::{Request, Response, StatusCode, Version};
@@ -388,8 +388,8 @@ async fn small_and_large_messages_arrive_in_order() {
     let sizes: Vec<usize> = pairs.flatten().collect();
     for (is_gzip, is_short) in [(false, false), (false, true), (true, false), (true, true)] {
         let calls = Arc::new(calls(fake_watch(&sizes)));
-        let account = MemoryBudget::with(10 << 20).account();
-        let pressure = account.charge(if is_short { 11 << 20 } else { 0 });
+        let account = MemoryPool::new(10 << 20).account();
+        let pressure = account.charge(Use::Reserved, if is_short { 11 << 20 } else { 0 });
         let connection = Connection {
             account: account.clone(),
             ..Connection::default()
@@ -408,7 +408,10 @@ async fn small_and_large_messages_arrive_in_order() {
             assert!(response.get_mut().message().await.unwrap() == Some(of_size(*size)));
         }
         drop((response, pressure));
-        assert_eq!((account.load().held, account.load().reads), (0, 0));
+        assert_eq!(
+            (account.bytes(Use::Request), account.bytes(Use::Unsent)),
+            (0, 0)
+        );
         let method = calls.metrics.grpc.method(WATCH).unwrap();
         assert_eq!(method.sent.get(), sizes.len() as u64);
     }
@@ -427,8 +430,8 @@ async fn a_large_response_to_a_gzip_request_is_compressed() {
 
 #[tokio::test]
 async fn while_memory_is_short_a_stream_waits_for_its_last_buffer() {
-    let account = MemoryBudget::with(10 << 20).account();
-    let _pressure = account.charge(11 << 20);
+    let account = MemoryPool::new(10 << 20).account();
+    let _pressure = account.charge(Use::Reserved, 11 << 20);
     let connection = Connection {
         account,
         ..Connection::default()

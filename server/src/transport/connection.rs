@@ -1,7 +1,10 @@
 //! Serves HTTP on one connection, from its first request until it is closed.
 
 use super::{filter::FrameFilter, http1, http2, io::DeferredIo, limits::Limits, linger::linger};
-use crate::{listener_service::ConnectionService, memory::MemoryReservation};
+use crate::{
+    listener_service::ConnectionService,
+    memory::{MemoryReservation, Use},
+};
 use axum::BoxError;
 use futures_util::future::{Either, select};
 use std::{
@@ -19,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Approximate memory of a connection without calls.
+const CONNECTION_BYTES: usize = 24 << 10;
 
 /// A connected socket, with or without TLS.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -49,7 +54,8 @@ pub(super) async fn serve(
     stops: &StopTokens,
 ) {
     let io = DeferredIo::new(stream, served.account().clone());
-    let (executor, unsent) = (Executor::default(), served.account().charge(0));
+    let _state = served.account().charge(Use::Request, CONNECTION_BYTES);
+    let (executor, unsent) = (Executor::default(), served.account().charge(Use::Unsent, 0));
     let streams = executor.spawner();
     let mut needs_linger = false;
     let ended = {

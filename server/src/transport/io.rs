@@ -82,7 +82,7 @@ struct WriteBuffer<S> {
     last_read: Instant,
     /// Bytes that the socket has sent and received.
     moved: u64,
-    /// Receives `moved`, for the memory watchdog.
+    /// Pauses reading, and receives `moved` for the memory watchdog.
     account: ConnectionMemory,
 }
 
@@ -263,6 +263,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+        ready!(buffered.account.poll_readable(cx));
         let before = buffer.filled().len();
         if let Some(byte) = buffered.peeked.take_if(|_| buffer.remaining() > 0) {
             buffer.put_slice(&[byte]);

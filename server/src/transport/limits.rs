@@ -1,7 +1,7 @@
 //! Limits of a connection, from the flags.
 
 use std::time::Duration;
-use sternpost_config::{Config, MemoryShares};
+use sternpost_config::Config;
 
 /// Size limit for the headers of a request; real headers are far smaller. A client can occupy this
 /// much memory with unfinished headers.
@@ -17,7 +17,7 @@ pub struct Limits {
     /// Time limit for the response to a ping.
     pub keepalive_timeout: Duration,
     /// The memory of all connections together.
-    pub memory: MemoryShares,
+    pub pool_bytes: u64,
 }
 
 impl Limits {
@@ -32,7 +32,7 @@ impl Limits {
             keepalive_interval: Some(config.grpc_keepalive_interval)
                 .filter(|interval| !interval.is_zero() && !config.grpc_keepalive_timeout.is_zero()),
             keepalive_timeout: config.grpc_keepalive_timeout,
-            memory: config.memory(),
+            pool_bytes: config.memory().pool,
         }
     }
 }

@@ -43,7 +43,7 @@ mod worker;
 pub use limits::Limits;
 pub use socket::{Listener, default_host};
 
-use crate::{listener_service::ListenerService, memory::MemoryBudget};
+use crate::{listener_service::ListenerService, memory::MemoryPool};
 use accept::AcceptThread;
 use std::{
     sync::Arc,
@@ -74,21 +74,21 @@ pub struct Transport {
 
 impl Transport {
     /// Starts the RPC threads. Listeners are added with `listen`.
-    pub fn start(limits: Limits, budget: Arc<MemoryBudget>) -> std::io::Result<Self> {
+    pub fn start(limits: Limits, pool: Arc<MemoryPool>) -> std::io::Result<Self> {
         let (stopping, killed) = (CancellationToken::new(), CancellationToken::new());
         let cores = thread::available_parallelism().map_or(WORKERS_MIN, usize::from);
         let count = cores.min(descriptors::threads_max()).max(WORKERS_MIN);
         let (mut workers, mut threads) = (Vec::new(), Vec::new());
         for number in 0..count {
             let ends = (stopping.clone(), killed.clone());
-            let (worker, thread) = Worker::start(number, limits, &budget, ends)?;
+            let (worker, thread) = Worker::start(number, limits, &pool, ends)?;
             workers.push(worker);
             threads.push(thread);
         }
         let workers: Arc<[Worker]> = workers.into();
         Ok(Self {
             acceptors: Vec::new(),
-            _watchdog: MemoryWatchdog::start(budget, workers.clone())?,
+            _watchdog: MemoryWatchdog::start(pool, workers.clone())?,
             workers,
             threads,
             stopping,

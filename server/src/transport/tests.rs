@@ -49,8 +49,7 @@ fn service(stopping: &CancellationToken) -> ListenerService {
 
 fn started() -> (Transport, String) {
     let config = Config::default();
-    let mut transport =
-        Transport::start(Limits::new(&config), MemoryBudget::with(1 << 30)).unwrap();
+    let mut transport = Transport::start(Limits::new(&config), MemoryPool::new(1 << 30)).unwrap();
     let listener =
         Listener::bind(&Url::parse("http://127.0.0.1:0").unwrap(), &config, None).unwrap();
     let endpoint = format!("http://{}", listener.address);
@@ -73,8 +72,7 @@ fn started_with_tls(dir: &tempfile::TempDir) -> (Transport, GrpcTransport, [Stri
         ..Config::default()
     };
     let tls = Tls::open(&config).unwrap();
-    let mut transport =
-        Transport::start(Limits::new(&config), MemoryBudget::with(1 << 30)).unwrap();
+    let mut transport = Transport::start(Limits::new(&config), MemoryPool::new(1 << 30)).unwrap();
     let mut listener = Listener::bind(&urls[0], &config, tls.clients.as_ref()).unwrap();
     listener.add_scheme(&urls[1], tls.clients.as_ref());
     let reached = ["https", "http"].map(|scheme| format!("{scheme}://{}", listener.address));
@@ -353,8 +351,7 @@ async fn rejected_certificate_is_not_mistaken_for_removal() {
         ..Config::default()
     };
     let tls = Tls::open(&config).unwrap();
-    let mut transport =
-        Transport::start(Limits::new(&config), MemoryBudget::with(1 << 30)).unwrap();
+    let mut transport = Transport::start(Limits::new(&config), MemoryPool::new(1 << 30)).unwrap();
     let listener = Listener::bind(&url, &config, tls.clients.as_ref()).unwrap();
     let reached = format!("https://{}", listener.address);
     let service = service(transport.stopping());

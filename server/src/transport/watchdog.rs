@@ -1,51 +1,48 @@
-//! The memory watchdog: closes connections that hold memory without making progress, but only while
-//! other clients need that memory. It sleeps until memory is short
-//! ([`MemoryBudget::wait_for_pressure`]).
+//! The memory watchdog: ends streams that hold memory without making progress, but only while memory
+//! is short. If a whole connection is silent and no stream reports a stall, as with HTTP/1 or an
+//! incomplete request, it closes the connection. Idle watches have nothing to read, and never count.
 
 use super::worker::{OpenConnection, Worker};
-use crate::memory::{ConnectionLoad, MemoryBudget};
+use crate::memory::{ConnectionMemory, MemoryPool, Use};
 use std::{collections::HashMap, sync::Arc, thread, time::Duration};
-use tokio::{runtime, time::sleep};
+use tokio::{
+    runtime,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Interval between two checks while memory is short.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A connection is stalled after this many checks without progress (ten seconds). TCP and HTTP/2
-/// open their windows in large steps, so a slow reader is silent for seconds at a time.
-const STALL_POLLS: u32 = 20;
+/// A stream is stalled after this time without progress. TCP and HTTP/2 open their windows in large
+/// steps, so a slow reader is silent for seconds at a time.
+pub(super) const STALL_TIME: Duration = Duration::from_secs(10);
 /// Sending and receiving less than this, such as a few pings, is not progress.
 const PROGRESS_BYTES: u64 = 1 << 10;
 
-/// The progress of each connection, keyed by thread and connection number.
-type Progress = HashMap<(usize, u64), Silence>;
+/// The last progress of each connection whose client has something to do, keyed by thread and
+/// connection number.
+type Seen = HashMap<(usize, u64), Progress>;
 
-/// How long a connection has made no progress.
-#[derive(Clone, Copy, Default)]
-struct Silence {
-    /// The memory at the last check, and the transferred bytes at the last progress.
-    since: ConnectionLoad,
-    polls: u32,
+#[derive(Clone, Copy)]
+struct Progress {
+    moved: u64,
+    at: Instant,
 }
 
-impl Silence {
-    fn next(self, now: ConnectionLoad) -> Self {
-        // A client that has waited for a response had nothing to read.
-        let has_unsent = |load: ConnectionLoad| load.reads + load.streamed > 0;
-        let is_answered = !has_unsent(self.since) && has_unsent(now);
-        match is_answered || now.moved >= self.since.moved + PROGRESS_BYTES {
-            true => Self {
-                since: now,
-                polls: 0,
-            },
-            false => Self {
-                since: ConnectionLoad {
-                    moved: self.since.moved,
-                    ..now
-                },
-                polls: self.polls.saturating_add(1),
-            },
-        }
+impl Progress {
+    fn after(last: Option<Self>, moved: u64) -> Self {
+        let at = Instant::now();
+        last.filter(|it| moved < it.moved + PROGRESS_BYTES)
+            .unwrap_or(Self { moved, at })
     }
+}
+
+/// A connection that is silent or has a stalled stream.
+struct Holder {
+    /// The memory that waits for its client.
+    bytes: usize,
+    account: ConnectionMemory,
+    cut: CancellationToken,
 }
 
 /// The watchdog thread, which runs until this value is dropped. It is separate from the RPC
@@ -56,7 +53,7 @@ pub struct MemoryWatchdog {
 
 impl MemoryWatchdog {
     /// Starts to watch the connections of these RPC threads.
-    pub fn start(budget: Arc<MemoryBudget>, workers: Arc<[Worker]>) -> std::io::Result<Self> {
+    pub fn start(pool: Arc<MemoryPool>, workers: Arc<[Worker]>) -> std::io::Result<Self> {
         let runtime = runtime::Builder::new_current_thread()
             .enable_time()
             .build()?;
@@ -65,7 +62,7 @@ impl MemoryWatchdog {
         thread::Builder::new()
             .name("memory".to_owned())
             .spawn(move || {
-                runtime.block_on(ended.run_until_cancelled(watch(&budget, &workers)));
+                runtime.block_on(ended.run_until_cancelled(watch(&pool, &workers)));
             })?;
         Ok(Self {
             _end: end.drop_guard(),
@@ -73,63 +70,64 @@ impl MemoryWatchdog {
     }
 }
 
-async fn watch(budget: &MemoryBudget, workers: &[Worker]) {
+async fn watch(pool: &MemoryPool, workers: &[Worker]) {
+    let mut seen = Seen::new();
     loop {
-        budget.wait_for_pressure().await;
-        let mut seen = Progress::new();
-        while budget.is_under_pressure() {
-            let stalled = stalled(workers, &mut seen);
-            let by = |bytes: fn(&ConnectionLoad) -> u64| {
-                let holders = stalled.iter().filter(|(load, _)| bytes(load) > 0);
-                holders
-                    .map(|(load, cut)| (bytes(load), cut.clone()))
-                    .collect()
-            };
-            let held = stalled.iter().map(|(load, _)| load.held).sum();
-            close_largest(budget.bytes_to_free(held), by(|load| load.held));
-            close_largest(budget.excess(), by(|load| load.streamed));
-            if budget.do_reads_wait() {
-                close_largest(u64::MAX, by(|load| load.reads));
-            }
-            sleep(POLL_INTERVAL).await;
+        pool.until_short().await;
+        sleep(POLL_INTERVAL).await;
+        if pool.is_short() {
+            end_largest(stalled(workers, &mut seen), pool.margin());
         }
     }
 }
 
-/// Stalled connections, with the memory that each of them holds.
-fn stalled(workers: &[Worker], seen: &mut Progress) -> Vec<(ConnectionLoad, CancellationToken)> {
-    let mut stalled = Vec::new();
-    let before = std::mem::take(seen);
+fn stalled(workers: &[Worker], seen: &mut Seen) -> Vec<Holder> {
+    let (mut stalled, before) = (Vec::new(), std::mem::take(seen));
     for (thread, worker) in workers.iter().enumerate() {
         worker.each(|number, OpenConnection { account, cut, .. }| {
-            let (key, load) = ((thread, number), account.load());
-            let silence = before.get(&key).copied().unwrap_or_default().next(load);
-            seen.insert(key, silence);
-            if silence.polls >= STALL_POLLS {
-                stalled.push((load, cut.clone()));
+            let (key, calls) = ((thread, number), account.bytes(Use::Stalled));
+            // The chunks of a range stream are both unsent and pinned.
+            let bytes = calls + account.bytes(Use::Unsent).max(account.bytes(Use::Pinned));
+            // A socket that is paused for its queued writes is silent through no fault of its client.
+            if bytes == 0 || calls == 0 && account.bytes(Use::Queued) > 0 {
+                return;
+            }
+            let progress = Progress::after(before.get(&key).copied(), account.moved());
+            if calls == 0 {
+                seen.insert(key, progress);
+            }
+            if calls > 0 || progress.at.elapsed() > STALL_TIME + POLL_INTERVAL {
+                let (account, cut) = (account.clone(), cut.clone());
+                stalled.push(Holder {
+                    bytes,
+                    account,
+                    cut,
+                });
             }
         });
     }
     stalled
 }
 
-/// Closes the largest stalled connections until `excess` bytes are free.
-fn close_largest(mut excess: u64, mut stalled: Vec<(u64, CancellationToken)>) {
-    stalled.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-    let (mut cut, mut freed) = (0, 0);
-    for (bytes, connection) in stalled {
-        if excess == 0 {
-            break;
+/// Ends the largest holders, until the others hold at most `tolerated` bytes.
+fn end_largest(mut stalled: Vec<Holder>, tolerated: usize) {
+    stalled.sort_unstable_by_key(|it| it.bytes);
+    let mut sum = 0;
+    stalled.retain(|it| {
+        sum += it.bytes;
+        sum > tolerated
+    });
+    for holder in &stalled {
+        match holder.account.bytes(Use::Stalled) {
+            0 => holder.cut.cancel(),
+            _ => holder.account.end_stalled(),
         }
-        connection.cancel();
-        excess = excess.saturating_sub(bytes);
-        (cut, freed) = (cut + 1, freed + bytes);
     }
-    if cut > 0 {
+    if !stalled.is_empty() {
         tracing::warn!(
-            connections = cut,
-            bytes = freed,
-            "connection memory limit exceeded; closed the largest connections that made no progress"
+            connections = stalled.len(),
+            bytes = stalled.iter().map(|it| it.bytes).sum::<usize>(),
+            "connection memory limit exceeded; ended the streams that made no progress"
         );
     }
 }
@@ -137,45 +135,35 @@ fn close_largest(mut excess: u64, mut stalled: Vec<(u64, CancellationToken)>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::poll;
 
     #[test]
-    fn reading_and_a_new_response_end_a_silence_but_pings_do_not() {
-        let mut silence = Silence::default();
-        let checks = [
-            (9, 5000),
-            (9, 5017),
-            (9, 5034),
-            (9, 7000),
-            (0, 7001),
-            (0, 7001),
-            (9, 7001),
-        ];
-        let polls = checks.map(|(reads, moved)| {
-            silence = silence.next(ConnectionLoad {
-                held: 1,
-                streamed: 0,
-                reads,
-                moved,
-            });
-            silence.polls
+    fn pings_are_no_progress() {
+        let mut last = None;
+        let progress = [5000, 5017, 5034, 7000].map(|moved| {
+            last = Some(Progress::after(last, moved));
+            last.unwrap().moved
         });
-        assert_eq!(polls, [0, 1, 2, 0, 1, 2, 0]);
+        assert_eq!(progress, [5000, 5000, 5000, 7000]);
     }
 
-    #[test]
-    fn largest_connections_are_closed_until_the_excess_is_freed() {
-        let connections: Vec<_> = [3, 50, 7, 20]
-            .map(|bytes| (bytes, CancellationToken::new()))
-            .into();
-        let cut = |excess| {
-            close_largest(excess, connections.clone());
-            connections
-                .iter()
-                .map(|(_, cut)| cut.is_cancelled())
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(cut(0), [false; 4]);
-        assert_eq!(cut(50), [false, true, false, false]);
-        assert_eq!(cut(51), [false, true, false, true]);
+    #[tokio::test]
+    async fn the_largest_holders_lose_their_stalled_streams_or_else_their_connection() {
+        let pool = MemoryPool::new(1 << 20);
+        let holders = [3, 50, 7, 20].map(|bytes| Holder {
+            bytes,
+            account: pool.account(),
+            cut: CancellationToken::new(),
+        });
+        let cuts = holders.each_ref().map(|it| it.cut.clone());
+        let accounts = [0, 1].map(|nth| holders[nth].account.clone());
+        let [mut small, mut large] = accounts.each_ref().map(|it| Box::pin(it.stall()));
+        assert!(poll!(&mut small).is_pending() && poll!(&mut large).is_pending());
+        end_largest(holders.into(), 10);
+        assert!(poll!(&mut small).is_pending() && poll!(&mut large).is_ready());
+        assert_eq!(
+            cuts.map(|it| it.is_cancelled()),
+            [false, false, false, true]
+        );
     }
 }

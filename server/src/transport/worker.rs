@@ -9,7 +9,7 @@ use super::{
 use crate::{
     actor::Connection,
     listener_service::ListenerService,
-    memory::{ConnectionMemory, MemoryBudget},
+    memory::{ConnectionMemory, MemoryPool},
 };
 use parking_lot::Mutex;
 use socket2::Socket;
@@ -61,15 +61,15 @@ struct Connections {
     count: AtomicUsize,
     /// Keyed by connection number, which is the order of arrival.
     open: Mutex<BTreeMap<u64, OpenConnection>>,
-    budget: Arc<MemoryBudget>,
+    pool: Arc<MemoryPool>,
 }
 
 impl Connections {
-    fn new(budget: &Arc<MemoryBudget>) -> Arc<Self> {
+    fn new(pool: &Arc<MemoryPool>) -> Arc<Self> {
         Arc::new(Self {
             count: AtomicUsize::new(0),
             open: Mutex::default(),
-            budget: budget.clone(),
+            pool: pool.clone(),
         })
     }
 }
@@ -88,11 +88,11 @@ impl Worker {
     pub fn start(
         number: usize,
         limits: Limits,
-        budget: &Arc<MemoryBudget>,
+        pool: &Arc<MemoryPool>,
         (stopping, killed): (CancellationToken, CancellationToken),
     ) -> io::Result<(Self, thread::JoinHandle<()>)> {
         let (queue, incoming) = mpsc::unbounded_channel();
-        let live = Connections::new(budget);
+        let live = Connections::new(pool);
         // `on_thread_start` applies only to the runtime's blocking pool.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -115,7 +115,7 @@ impl Worker {
     /// cancelled.
     pub fn on(runtime: &Handle, limits: Limits, stopping: CancellationToken) -> Self {
         let (queue, incoming) = mpsc::unbounded_channel();
-        let live = Connections::new(&MemoryBudget::new(limits.memory));
+        let live = Connections::new(&MemoryPool::new(limits.pool_bytes));
         let connections = live.clone();
         runtime.spawn(async move { serve_all(incoming, limits, connections, &stopping).await });
         Self { queue, live }
@@ -196,7 +196,7 @@ async fn serve_all(
             all: stopping.clone(),
             this: stopping.child_token(),
         };
-        let account = all.budget.account();
+        let account = all.pool.account();
         let open = OpenConnection {
             account: account.clone(),
             cut: stops.this.clone(),

@@ -21,7 +21,7 @@ use super::{
     session::End,
     turn::{HistoryTurn, TurnLimits},
 };
-use crate::memory::MemoryBudget;
+use crate::memory::MemoryPool;
 use parking_lot::Mutex;
 use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
 use sternpost_metrics::Metrics;
@@ -87,13 +87,13 @@ impl Hubs {
         node: RaftNode,
         metrics: Metrics,
         options: HubOptions,
-        budget: &Arc<MemoryBudget>,
+        pool: &Arc<MemoryPool>,
     ) -> Self {
         Self {
             node,
             metrics,
             options,
-            memory: QueueMemory::new(budget),
+            memory: QueueMemory::new(pool),
             by_runtime: Mutex::default(),
         }
     }

@@ -1,10 +1,11 @@
-//! The share of the memory budget that the queues of all watch streams may use.
+//! The memory of the queues of all watch streams.
 //!
 //! Streams share encoded events, so their memory belongs to no single connection. It is charged
-//! once, from the encoding until the last stream has sent them. They count towards the share of
-//! the queues only while they are queued, because only then can they be evicted.
+//! once, from the encoding until the last stream has sent them. Events can be evicted while they
+//! are queued, and are then read from the history again. Queued and unsent events may each hold the
+//! pool's margin even while memory is short, so that watches go on.
 
-use crate::memory::{ConnectionMemory, MemoryBudget, MemoryReservation};
+use crate::memory::{ConnectionMemory, MemoryPool, MemoryReservation, Use};
 use bytes::Bytes;
 use std::sync::{
     Arc,
@@ -12,38 +13,27 @@ use std::sync::{
 };
 
 /// Responses up to this size are always sent. A stream is charged as much for its call.
-const SMALL_RESPONSE_BYTES: u64 = 4 << 10;
+const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// Likewise for a connection that has sent all earlier events.
-const PROMPT_RESPONSE_BYTES: u64 = 32 << 10;
-/// Under pressure, a response may take one part in this many of what unsent events have left.
-const RESPONSE_DIVISOR: u64 = 256;
-
-/// How much more the queues may hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Headroom {
-    /// The queues hold less than half of the budget. They may grow long.
-    Ample,
-    /// Only short queues take events.
-    Tight,
-    /// The queues hold 5/8 of the budget, or 1/8 while it is exceeded. No more events are encoded
-    /// until clients have read some, or queues have been evicted.
-    Exhausted,
-}
+const PROMPT_RESPONSE_BYTES: usize = 32 << 10;
+/// While memory is short, the unsent events of a connection may hold one part in this many of the
+/// free memory.
+const FREE_PER_UNSENT: usize = 16;
 
 /// The memory of the queues of all hubs. Clones share it.
 #[derive(Clone)]
 pub struct QueueMemory {
-    budget: Arc<MemoryBudget>,
+    pool: Arc<MemoryPool>,
     account: ConnectionMemory,
     queued: Arc<AtomicU64>,
 }
 
 impl QueueMemory {
     /// Starts without any charge.
-    pub fn new(budget: &Arc<MemoryBudget>) -> Self {
+    pub fn new(pool: &Arc<MemoryPool>) -> Self {
         Self {
-            budget: budget.clone(),
-            account: budget.account(),
+            pool: pool.clone(),
+            account: pool.account(),
             queued: Arc::default(),
         }
     }
@@ -54,11 +44,11 @@ impl QueueMemory {
         QueueCharge {
             queued: self.queued.clone(),
             bytes: bytes as u64,
-            reservation: self.account.charge(bytes),
+            reservation: self.account.charge(Use::Unsent, bytes),
         }
     }
 
-    /// Charges `encoded` to the budget until its last clone is dropped, and to the queues until the
+    /// Charges `encoded` to the pool until its last clone is dropped, and to the queues until the
     /// charge is dropped. The charge also covers `overhead` more bytes.
     pub fn charge_events(&self, encoded: Bytes, overhead: usize) -> (Bytes, QueueCharge) {
         let mut charge = self.charge(overhead);
@@ -72,44 +62,26 @@ impl QueueMemory {
         self.queued.load(Relaxed)
     }
 
-    /// Whether the whole budget is exceeded.
-    fn is_exceeded(&self) -> bool {
-        self.budget.excess() > 0
-    }
-
     /// The largest response that may leave a queue for a connection, after which it can't be evicted.
-    /// The limit sets in while such events hold half of the budget, and falls as they hold more. Until
-    /// the budget is exceeded, it applies only to a connection that holds this half by itself.
     pub fn response_bytes_max(&self, connection: &ConnectionMemory) -> usize {
-        if !self.budget.is_half_used() {
-            return usize::MAX;
-        }
-        let (budget, held) = (self.budget.bytes_max(), self.account.load().held);
-        let (unsent, own) = (
-            held.saturating_sub(self.bytes()),
-            connection.load().streamed,
-        );
-        if unsent < budget / 2 || own < budget / 2 && !self.is_exceeded() {
-            return usize::MAX;
-        }
-        let floor = if own == 0 {
-            PROMPT_RESPONSE_BYTES
-        } else {
-            SMALL_RESPONSE_BYTES
+        let unsent = || {
+            self.account
+                .bytes(Use::Unsent)
+                .saturating_sub(self.bytes() as usize)
         };
-        floor.max(budget.saturating_sub(unsent) / RESPONSE_DIVISOR) as usize
+        if !self.pool.is_short() || unsent() < self.pool.margin() {
+            return usize::MAX;
+        }
+        let allowance = self.pool.free() / FREE_PER_UNSENT;
+        match connection.bytes(Use::Pinned) {
+            0 => PROMPT_RESPONSE_BYTES.max(allowance),
+            own => SMALL_RESPONSE_BYTES.max(allowance.saturating_sub(own)),
+        }
     }
 
-    /// How much more the queues may hold.
-    pub fn headroom(&self) -> Headroom {
-        let (bytes, eighth) = (self.bytes(), self.budget.bytes_max() / 8);
-        if bytes >= 5 * eighth || (bytes >= eighth && self.is_exceeded()) {
-            Headroom::Exhausted
-        } else if bytes >= 4 * eighth {
-            Headroom::Tight
-        } else {
-            Headroom::Ample
-        }
+    /// Whether the queues may hold this many more bytes.
+    pub fn fits(&self, bytes: u64) -> bool {
+        self.bytes() + bytes < self.pool.margin() as u64 || self.pool.fits(bytes as usize)
     }
 }
 
@@ -142,56 +114,36 @@ impl Drop for QueueCharge {
 mod tests {
     use super::*;
 
+    const MIB: usize = 1 << 20;
+
     #[test]
-    fn events_that_have_left_the_queues_stay_in_the_budget_until_they_are_sent() {
-        let memory = QueueMemory::new(&MemoryBudget::with(100_000));
+    fn events_that_have_left_the_queues_stay_in_the_pool_until_they_are_sent() {
+        let memory = QueueMemory::new(&MemoryPool::new(100_000));
         let (encoded, charge) = memory.charge_events(vec![0; 150_000].into(), 10);
-        assert_eq!(memory.bytes(), 150_010);
+        assert!(memory.bytes() == 150_010 && !memory.fits(0));
         let prompt = ConnectionMemory::default();
         assert_eq!(memory.response_bytes_max(&prompt), usize::MAX);
         drop(charge);
-        assert_eq!(
-            memory.response_bytes_max(&prompt) as u64,
-            PROMPT_RESPONSE_BYTES
-        );
-        assert_eq!(memory.bytes(), 0);
+        assert_eq!(memory.response_bytes_max(&prompt), PROMPT_RESPONSE_BYTES);
+        assert!(memory.fits(0) && memory.pool.is_short());
         drop(encoded);
-        assert!(!memory.is_exceeded());
+        assert!(!memory.pool.is_short());
     }
 
     #[test]
     fn a_connection_that_does_not_read_is_stopped_before_it_stops_others() {
-        let budget = MemoryBudget::with(100_000);
-        let (memory, slow, other) = (
-            QueueMemory::new(&budget),
-            budget.account(),
-            budget.account(),
-        );
-        let (_encoded, _) = memory.charge_events(vec![0; 60_000].into(), 0);
-        let _mark = slow.mark_unsent(crate::memory::UnsentKind::Stream, 60_000);
-        assert_eq!(
-            memory.response_bytes_max(&slow) as u64,
-            SMALL_RESPONSE_BYTES
-        );
-        assert_eq!(memory.response_bytes_max(&other), usize::MAX);
-    }
-
-    #[test]
-    fn responses_are_limited_once_unsent_events_hold_half_of_the_budget() {
-        const MIB: usize = 1 << 20;
         for (unsent, own, requests, expected) in [
-            (31, 31, 64, usize::MAX),
-            (32, 31, 0, usize::MAX),
-            (32, 32, 0, 128 << 10),
-            (48, 1, 64, 64 << 10),
-            (64, 0, 64, 32 << 10),
-            (64, 1, 64, 4 << 10),
+            (96, 96, 0, usize::MAX),
+            (7, 7, 128, usize::MAX),
+            (112, 0, 0, MIB),
+            (112, 1, 0, SMALL_RESPONSE_BYTES),
+            (8, 0, 128, PROMPT_RESPONSE_BYTES),
         ] {
-            let budget = MemoryBudget::with(64 * MIB as u64);
-            let (memory, connection) = (QueueMemory::new(&budget), budget.account());
-            let _unsent = memory.account.charge(unsent * MIB);
-            let _own = connection.mark_unsent(crate::memory::UnsentKind::Stream, own * MIB);
-            let _requests = budget.account().charge(requests * MIB);
+            let pool = MemoryPool::new(128 << 20);
+            let (memory, connection) = (QueueMemory::new(&pool), pool.account());
+            let _unsent = memory.account.charge(Use::Unsent, unsent * MIB);
+            let _own = connection.charge(Use::Pinned, own * MIB);
+            let _requests = pool.account().charge(Use::Request, requests * MIB);
             let found = memory.response_bytes_max(&connection);
             assert_eq!(found, expected, "{unsent}, {own}, {requests}");
         }

@@ -256,7 +256,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{memory::MemoryBudget, watch::memory::QueueMemory};
+    use crate::{memory::MemoryPool, watch::memory::QueueMemory};
 
     fn part(revision: i64, bytes: usize) -> Arc<Part> {
         Arc::new(Part {
@@ -266,7 +266,7 @@ mod tests {
             encoded: vec![1; bytes].into(),
             events: 1,
             revisions: 1,
-            _charge: QueueMemory::new(&MemoryBudget::with(1)).charge(0),
+            _charge: QueueMemory::new(&MemoryPool::new(1)).charge(0),
         })
     }
 

@@ -18,7 +18,7 @@ use crate::{
     actor::Actor,
     audit::describe_watch,
     error::ApiError,
-    memory::{MemoryReservation, UnsentKind, UnsentMark},
+    memory::{MemoryReservation, Use},
 };
 use futures_util::Stream;
 use std::{
@@ -27,6 +27,7 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
+use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_storage::failpoint;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -37,9 +38,6 @@ use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 /// A batch of responses ends at this size. The stream checks for a new request after each batch, so
 /// that requests don't starve.
 const BATCH_BYTES_MAX: usize = 32 << 10;
-
-/// A batch up to this size is no reason to close a stalled connection.
-const UNMARKED_BYTES_MAX: usize = 1 << 10;
 
 /// The maximum number of requests handled in one poll. The limit keeps a stream from delaying other
 /// connections.
@@ -77,7 +75,7 @@ pub struct WatchStream<R> {
     /// The memory of the stream's watches, charged to the connection.
     charge: MemoryReservation,
     /// Shows the watchdog the last batch, until the connection asks for the next.
-    unsent: Option<UnsentMark>,
+    unsent: MemoryReservation,
 }
 
 impl<R> WatchStream<R> {
@@ -93,7 +91,8 @@ impl<R> WatchStream<R> {
         let key = hub.with(|delivery| delivery.open(require_leader, actor.account()));
         let ticker = Ticker::new(progress_interval);
         Self {
-            charge: actor.account().charge(0),
+            charge: actor.account().charge(Use::Request, 0),
+            unsent: actor.account().charge(Use::Pinned, 0),
             hub,
             actor,
             key,
@@ -102,7 +101,6 @@ impl<R> WatchStream<R> {
             burst: Burst::default(),
             ticker,
             finished: false,
-            unsent: None,
         }
     }
 
@@ -111,8 +109,12 @@ impl<R> WatchStream<R> {
         let (revision, key) = (view.revision(), self.key);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                let permission =
-                    Permission::authorize(&self.actor, &view, &create.key, &create.range_end);
+                let permission = if self.charge.account.refuses(0) {
+                    AdmissionEvent::MemoryRefused.count();
+                    Err(ApiError::RequestTooManyRequests)
+                } else {
+                    Permission::authorize(&self.actor, &view, &create.key, &create.range_end)
+                };
                 let refusal = permission.as_ref().err().copied();
                 let request = parse(&create);
                 let created = self
@@ -149,7 +151,7 @@ impl<R> WatchStream<R> {
     /// Takes a batch of responses from the stream's queue. The hub's lock and the shared metrics cost
     /// as much as encoding a response, so they are touched once per batch.
     fn take_responses(&mut self, cx: &Context<'_>) -> Result<Vec<Response>, End> {
-        self.unsent = None;
+        self.unsent.set(0);
         let (key, burst) = (self.key, &mut self.burst);
         let (responses, bytes) = self.hub.with(|delivery| {
             let (mut responses, mut bytes) = (Vec::new(), 0);
@@ -163,8 +165,7 @@ impl<R> WatchStream<R> {
             }
             Ok((responses, bytes))
         })?;
-        let mark = || self.actor.account().mark_unsent(UnsentKind::Stream, bytes);
-        self.unsent = (bytes > UNMARKED_BYTES_MAX).then(mark);
+        self.unsent.set(bytes);
         Ok(responses)
     }
 

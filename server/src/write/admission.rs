@@ -4,21 +4,18 @@
 //!
 //! 1. the rates of `sternpost limit`;
 //! 2. disk space, if it writes more than its request contains (`footprint.rs`);
-//! 3. memory for its response: the measured size, or else a slot in the queue of responses;
+//! 3. memory for its response (`read/of_write.rs`);
 //! 4. a slot in the queue of writes. The proposal keeps it until it is applied, even if the client
 //!    has gone.
-//!
-//! A holder of a slot for its response waits for memory later. So a holder of memory never waits for
-//! such a slot.
 
 use super::{demand::Demand, propose::Outcome, quota::Quota};
 use crate::{
     actor::Actor,
     admission::{CALL_COST, FairQueue, Flow, ROW_COST, Slot, Window},
     error::{ApiError, quota_exceeded},
-    memory::{ReadReservation, SMALL_MESSAGE_BYTES},
+    memory::{CALL_BYTES, ResponseMemory, Use},
     read::Reader,
-    rpc::Reply,
+    rpc::{Reply, encode_in_buffers},
 };
 use bytes::Bytes;
 use prost::Message;
@@ -34,10 +31,6 @@ use tonic::Status;
 /// stays below the number of unapplied entries at which raft refuses proposals.
 const WRITES_MIN: u64 = 128 * CALL_COST;
 const WRITES_MAX: u64 = 3072 * CALL_COST;
-/// Bounds on the responses with values of unknown size. Between them, the number is as many values of
-/// maximum size as fit into the memory for connections.
-const RESPONSES_MIN: u64 = 8;
-const RESPONSES_MAX: u64 = 128;
 
 /// Admits writes.
 pub struct WriteAdmission {
@@ -45,7 +38,6 @@ pub struct WriteAdmission {
     /// Keeps the store below its quota, and within its volume.
     pub quota: Quota,
     writes: Arc<FairQueue>,
-    responses: Arc<FairQueue>,
 }
 
 /// What an admitted write holds.
@@ -56,20 +48,15 @@ pub struct Ticket<'a> {
     flow: Option<Flow>,
     write: Option<Arc<Slot>>,
     space: Option<Admitted<'a>>,
-    memory: Option<ReadReservation>,
-    response: Option<Slot>,
+    memory: Option<ResponseMemory>,
 }
 
 impl WriteAdmission {
-    /// Sizes the queues by the memory for connections.
+    /// Sizes the queue by the memory limit.
     pub fn new(reader: Arc<Reader>, quota: Quota) -> Self {
-        let config = &reader.member.config;
-        let share = config.memory().connections;
-        let responses =
-            (share / config.grpc_receive_max() as u64).clamp(RESPONSES_MIN, RESPONSES_MAX);
+        let weight_max = WRITES_MAX.min(reader.member.config.memory().writes);
         Self {
-            writes: FairQueue::new(Window::between(WRITES_MIN, WRITES_MAX.min(share / 4))),
-            responses: FairQueue::new(Window::fixed(responses)),
+            writes: FairQueue::new(Window::between(WRITES_MIN, weight_max)),
             reader,
             quota,
         }
@@ -92,7 +79,6 @@ impl WriteAdmission {
             .reader
             .reserve_for_write(actor, demand.returned)
             .await?;
-        let needs_response = demand.has_values && memory.is_none();
         let mut ticket = Ticket {
             admission: self,
             growth: demand.growth,
@@ -100,48 +86,33 @@ impl WriteAdmission {
             write: None,
             space,
             memory,
-            response: needs_response
-                .then(|| self.responses.try_enter(1))
-                .flatten(),
         };
-        if ticket.response.is_some() == needs_response && demand.charges.is_empty() {
+        if demand.charges.is_empty() {
             ticket.write = self.writes.try_enter(demand.weight).map(Arc::new);
         }
         if ticket.write.is_none() {
-            if !actor.account().may_wait() {
-                AdmissionEvent::MemoryRefused.count();
-                return Err(ApiError::RequestTooManyRequests);
-            }
+            let bytes = CALL_BYTES + (demand.weight - CALL_COST) as usize;
+            let _queued = actor.account().charge(Use::Queued, bytes);
             let flow = Flow::of(&self.reader.member, actor, &demand.key);
             // Boxed, so that this case doesn't enlarge the future of every request.
-            Box::pin(ticket.wait(flow, demand.weight, needs_response)).await?;
+            Box::pin(ticket.wait(flow, demand.weight)).await?;
         }
         Ok(ticket)
     }
 }
 
 impl Ticket<'_> {
-    async fn wait(
-        &mut self,
-        flow: Flow,
-        weight: u64,
-        needs_response: bool,
-    ) -> Result<(), ApiError> {
+    async fn wait(&mut self, flow: Flow, weight: u64) -> Result<(), ApiError> {
         let (_span, admission) = (traces::enter("queue"), self.admission);
         self.flow = Some(flow);
-        let slots = async {
-            if needs_response && self.response.is_none() {
-                AdmissionEvent::ResponseQueued.count();
-                self.response = Some(admission.responses.enter(flow, 1, weight).await);
-            }
+        let slot = async {
             if let Some(slot) = admission.writes.try_enter(weight) {
                 return slot;
             }
             AdmissionEvent::WriteQueued.count();
             admission.writes.enter(flow, weight, weight).await
         };
-        let Ok(slot) = timeout(admission.reader.member.config.request_timeout(), slots).await
-        else {
+        let Ok(slot) = timeout(admission.reader.member.config.request_timeout(), slot).await else {
             AdmissionEvent::QueueTimedOut.count();
             return Err(ApiError::Timeout);
         };
@@ -172,36 +143,19 @@ impl Ticket<'_> {
         Ok(self.admission.quota.recheck(self.growth).await?)
     }
 
-    /// Makes a large response hold memory for reads until it is sent.
-    pub async fn reply<M: Message>(self, actor: &Actor, answer: M) -> Reply<M> {
-        if self.memory.is_none() && self.response.is_none()
-            || answer.encoded_len() <= SMALL_MESSAGE_BYTES
-        {
-            return Reply::Message(answer);
+    /// Makes a large response hold its memory until it is sent.
+    pub fn reply<M: Message>(self, actor: &Actor, answer: M) -> Reply<M> {
+        match actor.account().needs_reservation(answer.encoded_len()) {
+            true => self.reply_with(actor, encode_in_buffers(&answer)),
+            false => Reply::Message(answer),
         }
-        // Boxed, so that this rare case doesn't enlarge the future of every request.
-        Box::pin(self.reply_with(actor, answer.encoded_len(), move || answer.encode_to_vec())).await
     }
 
-    /// Like [`Self::reply`], for a response of `bytes`. It keeps its slot until it has the memory, so
-    /// that clients that don't read can't make responses pile up.
-    pub async fn reply_with<M>(
-        self,
-        actor: &Actor,
-        bytes: usize,
-        encode: impl FnOnce() -> Vec<u8>,
-    ) -> Reply<M> {
-        let account = actor.account();
-        let memory = match self.memory {
-            None if bytes > SMALL_MESSAGE_BYTES => account.reserve_read(bytes).await.ok(),
-            memory => memory,
-        };
-        let mut buffers = vec![Bytes::from(encode())];
-        match memory {
-            Some(memory) => memory.attach(&mut buffers),
-            // The write has taken effect, so its client must not get an error.
-            None => buffers[0] = account.attach(buffers[0].clone()),
-        }
+    /// Like [`Self::reply`], for an encoded response. It doesn't wait if it exceeds the reservation,
+    /// because its values are already in memory.
+    pub fn reply_with<M>(self, actor: &Actor, mut buffers: Vec<Bytes>) -> Reply<M> {
+        let memory = self.memory.unwrap_or_else(|| actor.account().response(0));
+        memory.attach(&mut buffers);
         Reply::Encoded(buffers)
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     actor::Actor,
     admission::{CALL_COST, Charges},
     member::Member,
-    read::of_write::{Returned, returned_by_delete, returned_by_txn},
+    read::of_write::Returned,
 };
 use bytes::Bytes;
 use prost::Message as _;
@@ -27,8 +27,6 @@ pub struct Demand {
     pub(super) charges: Charges,
     pub(super) footprint: Footprint,
     pub(super) returned: Returned,
-    /// Whether the response may contain values.
-    pub(super) has_values: bool,
 }
 
 impl Demand {
@@ -42,8 +40,7 @@ impl Demand {
             charges: Charges::of(member, actor, Kind::Writes, || [(&put.key[..], &[][..])])
                 .shared_only_if(member, actor, |rights| rights.put(put)),
             footprint: Footprint::of_put(put),
-            returned: Returned::default(),
-            has_values: put.prev_kv,
+            returned: Returned::previous(put.prev_kv, &put.key, &Bytes::new()),
         }
     }
 
@@ -60,20 +57,13 @@ impl Demand {
                 |rights| rights.delete_range(delete),
             ),
             footprint: Footprint::of(delete),
-            returned: returned_by_delete(delete),
-            has_values: delete.prev_kv,
+            returned: Returned::previous(delete.prev_kv, &delete.key, &delete.range_end),
         }
     }
 
     /// The demand of a validated transaction, whichever branches it takes.
     pub fn of_txn(member: &Member, actor: &Actor, txn: &pb::TxnRequest, growth: u64) -> Self {
-        let operations = || {
-            txn.success
-                .iter()
-                .chain(&txn.failure)
-                .flat_map(|it| &it.request)
-        };
-        let first = operations().find_map(|request| match request {
+        let first = every_operation(txn).find_map(|request| match request {
             Request::RequestPut(put) => Some(&put.key),
             Request::RequestDeleteRange(delete) => Some(&delete.key),
             Request::RequestRange(_) | Request::RequestTxn(_) => None,
@@ -87,12 +77,7 @@ impl Demand {
             })
             .shared_only_if(member, actor, |rights| rights.txn(txn)),
             footprint: Footprint::of_txn(txn),
-            returned: returned_by_txn(txn),
-            has_values: operations().any(|request| match request {
-                Request::RequestPut(put) => put.prev_kv,
-                Request::RequestDeleteRange(delete) => delete.prev_kv,
-                Request::RequestRange(_) | Request::RequestTxn(_) => true,
-            }),
+            returned: Returned::by_txn(txn),
         }
     }
 

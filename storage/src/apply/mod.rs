@@ -19,9 +19,11 @@ mod lease;
 mod limits;
 mod login;
 mod quota;
+mod shared_values;
 mod txn;
 
 pub use entry::{Applied, Entry, EntryPayload, Response};
+pub(crate) use shared_values::SharedValues;
 
 use crate::{
     error::{Fault, ReadError, Rejection},

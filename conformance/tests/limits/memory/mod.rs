@@ -2,6 +2,7 @@
 
 mod cluster;
 mod limit;
+mod streams;
 mod writes;
 
 use sternpost_conformance::target::{Kind, Plan};

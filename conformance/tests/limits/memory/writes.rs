@@ -48,7 +48,7 @@ async fn a_write_whose_reads_can_never_fit_is_refused() {
     let mut kv = target.client().await.kv;
     let reads = vec![Request::RequestRange(range("own", "")); 100];
     let of_own_put = txn([put("own", 1_000_000), Request::RequestTxn(txn(reads))]);
-    for key in 0..50 {
+    for key in 0..60 {
         kv.txn(txn([put(&format!("a{key}"), 1_000_000)]))
             .await
             .unwrap();
@@ -94,7 +94,7 @@ async fn unread_responses_to_small_writes_do_not_pile_up() {
     assert!(peak < LIMIT_MIB, "{peak} MiB");
 }
 
-/// The first kind waits for memory before it is proposed, and the second afterwards.
+/// The first kind is always measured, and the second only if the pool has nothing to spare.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn measured_and_unmeasured_responses_do_not_wait_for_each_other() {
     let plan = Plan::new(Kind::Sternpost).without_fsync();

@@ -2,7 +2,11 @@
 //! applied, so clients that cancel must not make room for more.
 
 use super::{memory::txn, *};
-use crate::{admission::CALL_COST, api::long_txn::SHORT_BYTES_MAX, memory::CALL_BYTES};
+use crate::{
+    admission::CALL_COST,
+    api::long_txn::SHORT_BYTES_MAX,
+    memory::{CALL_BYTES, Use},
+};
 use parking_lot::{Condvar, Mutex};
 use sternpost_proto::etcdserverpb::request_op::Request;
 
@@ -30,7 +34,7 @@ impl ApplyGate {
 #[derive(Debug, Default, PartialEq)]
 struct Counted {
     slot_weight: u64,
-    connection_bytes: u64,
+    connection_bytes: usize,
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {
@@ -48,7 +52,7 @@ async fn abandon<T>(call: impl AsyncFnOnce(Port) -> Result<T, Status>) -> Counte
     let port = Port::new(&server.services, &server.stopping);
     let counted = || Counted {
         slot_weight: server.services.writes.weight_in_flight(),
-        connection_bytes: port.1.account.load().held,
+        connection_bytes: port.1.account.bytes(Use::Request),
     };
     server.apply_gate.set_closed(true);
     // A write with a slot is proposed without another wait.
@@ -97,10 +101,7 @@ async fn a_transaction_keeps_the_memory_of_its_decoded_operations() {
     ] {
         let request = txn(vec![inner.clone(); width]);
         let kept = abandon(async |port| KvClient::new(port).txn(request).await).await;
-        assert!(
-            expected.contains(&(kept.connection_bytes as usize)),
-            "{kept:?}"
-        );
+        assert!(expected.contains(&kept.connection_bytes), "{kept:?}");
         assert!(kept.slot_weight >= CALL_COST, "{kept:?}");
     }
 }

@@ -3,7 +3,8 @@
 use super::*;
 use crate::{
     actor::{Actor, Client},
-    read::of_write::returned_by_txn,
+    memory::Use,
+    read::of_write::Returned,
     rpc::tests::frame,
 };
 use futures_util::{TryStreamExt as _, future::try_join_all};
@@ -14,15 +15,20 @@ use sternpost_proto::{
     mvccpb::KeyValue,
 };
 
-/// A member with 40 MB of values, whose responses may have 32 MiB.
-async fn filled() -> TestServer {
+/// A member whose responses may have 39 MiB.
+async fn small() -> TestServer {
     let config = Config {
         sternpost_memory_limit: 128 << 20,
         ..config()
     };
-    let mut server = TestServer::with(config).await;
+    TestServer::with(config).await
+}
+
+/// A small member with 44 MB of values.
+async fn filled() -> TestServer {
+    let mut server = small().await;
     server.kv = server.kv.clone().max_decoding_message_size(usize::MAX);
-    for number in 0..40 {
+    for number in 0..44 {
         let value = format!("{number:02}").repeat(500_000);
         server.put(&format!("k{number:02}"), &value).await.unwrap();
     }
@@ -60,12 +66,12 @@ async fn a_response_that_can_never_fit_is_refused_and_changes_nothing() {
         refusal,
     );
     for txn in [
-        txn(vec![Request::RequestRange(point("k00")); 40]),
+        txn(vec![Request::RequestRange(point("k00")); 44]),
         txn([Request::RequestTxn(txn(vec![
             Request::RequestRange(point(
                 "k00"
             ));
-            40
+            44
         ]))]),
         txn([Request::RequestDeleteRange(delete)]),
         txn([Request::RequestTxn(txn([Request::RequestRange(from("k"))]))]),
@@ -79,7 +85,7 @@ async fn a_response_that_can_never_fit_is_refused_and_changes_nothing() {
         .unwrap()
         .into_inner();
     let keys = chunks.map_ok(|chunk| chunk.range_response.unwrap().kvs);
-    assert_eq!(keys.try_concat().await.unwrap().len(), 40);
+    assert_eq!(keys.try_concat().await.unwrap().len(), 44);
     server.stop().await;
 }
 
@@ -117,10 +123,10 @@ async fn a_paused_range_stream_does_not_delay_the_largest_list() {
     let request = http::Request::post("/etcdserverpb.KV/RangeStream").body(body);
     let mut paused = port.0.answer(request.unwrap(), &port.1).await;
     paused.frame().await.unwrap().unwrap();
-    assert!(port.1.account.load().reads > 1 << 20);
+    assert!(port.1.account.bytes(Use::Unsent) > 1 << 20);
     server.kv = KvClient::new(port).max_decoding_message_size(usize::MAX);
-    let list = tokio::time::timeout(TIMEOUT, server.range(from("k07"))).await;
-    assert_eq!(list.unwrap().unwrap().kvs.len(), 33);
+    let list = tokio::time::timeout(TIMEOUT, server.range(from("k05"))).await;
+    assert_eq!(list.unwrap().unwrap().kvs.len(), 39);
     drop(paused);
     server.stop().await;
 }
@@ -128,7 +134,7 @@ async fn a_paused_range_stream_does_not_delay_the_largest_list() {
 #[tokio::test]
 async fn a_write_reserves_twice_the_memory_of_the_keys_and_values_that_it_loads() {
     const KEYS: usize = 200;
-    let mut server = TestServer::start().await;
+    let mut server = small().await;
     for number in 0..KEYS {
         server
             .put(&format!("k{number}"), &"v".repeat(1000))
@@ -147,8 +153,7 @@ async fn a_write_reserves_twice_the_memory_of_the_keys_and_values_that_it_loads(
     for (keys_only, sort_target, expected) in [
         (false, SortTarget::Key, 2 * loaded..2 * loaded + 1000),
         (true, SortTarget::Value, 2 * loaded..2 * loaded + 1000),
-        // A small response needs no reservation.
-        (true, SortTarget::Key, 0..1),
+        (true, SortTarget::Key, 1..loaded / 2),
     ] {
         let request = txn([Request::RequestRange(pb::RangeRequest {
             keys_only,
@@ -156,7 +161,7 @@ async fn a_write_reserves_twice_the_memory_of_the_keys_and_values_that_it_loads(
             ..from("k")
         })]);
         let reader = &server.services.reader;
-        let reserved = reader.reserve_for_write(&actor, returned_by_txn(&request));
+        let reserved = reader.reserve_for_write(&actor, Returned::by_txn(&request));
         let bytes = reserved.await.unwrap().map_or(0, |it| it.bytes());
         assert!(expected.contains(&bytes), "{bytes} is not in {expected:?}");
     }

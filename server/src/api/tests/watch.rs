@@ -447,7 +447,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
         node.clone(),
         Metrics::default(),
         hub_options,
-        &crate::memory::MemoryBudget::with(1 << 30),
+        &crate::memory::MemoryPool::new(1 << 30),
     );
     let open = |require_leader| {
         let requests = stream::pending::<Result<pb::WatchRequest, Infallible>>();
@@ -485,10 +485,10 @@ async fn a_large_event_counts_as_unsent_until_the_connection_asks_for_more() {
     let port = Port::new(&server.services, &server.stopping);
     let mut test_stream = TestStream::open(&mut WatchClient::new(port.clone())).await;
     test_stream.create(key("a")).await;
-    for (bytes, expected) in [(100_000, 100_000..101_000), (10, 0..1)] {
+    for (bytes, expected) in [(100_000, 100_000..101_000), (10, 0..200)] {
         server.put("a", &"v".repeat(bytes)).await.unwrap();
         test_stream.events(1).await;
-        let unsent = port.1.account.load().streamed;
+        let unsent = port.1.account.bytes(crate::memory::Use::Pinned);
         assert!(expected.contains(&unsent), "{bytes}: {unsent}");
     }
     server.stop().await;

@@ -2,7 +2,11 @@
 //! as JSON. Each line of the response is sent as one message.
 
 use super::{translator::Translator, values::json_bytes_max};
-use crate::{actor::Connection, error::ApiError, memory::MemoryReservation};
+use crate::{
+    actor::Connection,
+    error::ApiError,
+    memory::{MemoryReservation, SMALL_MESSAGE_BYTES, Use},
+};
 use axum::body::Body;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -162,7 +166,8 @@ impl WebSocketCall {
     {
         // Flush first: the HTTP response to the upgrade request may still be buffered.
         socket.flush().await?;
-        let unfinished = MessageMemory(Mutex::new(self.connection.account.charge(0)));
+        let charges = [Use::Request, Use::Pinned].map(|it| self.connection.account.charge(it, 0));
+        let unfinished = MessageMemory(Mutex::new(charges));
         let refused = Notify::new();
         let socket = InspectReader::new(socket, |bytes: &[u8]| {
             if !unfinished.add(bytes.len()) {
@@ -262,25 +267,24 @@ where
 
 /// The memory held by the message being received. The WebSocket library buffers a message until it
 /// is complete, so the bytes are counted where they are read from the socket.
-struct MessageMemory(Mutex<MemoryReservation>);
+struct MessageMemory(Mutex<[MemoryReservation; 2]>);
 
 impl MessageMemory {
     /// Returns false if there is no memory for the message.
     fn add(&self, bytes: usize) -> bool {
-        let mut reservation = self.0.lock();
-        let sum = reservation.bytes() + bytes;
-        reservation.set(sum);
-        !reservation.is_refused()
+        let mut charges = self.0.lock();
+        charges.iter_mut().for_each(|it| it.set(it.bytes() + bytes));
+        charges[0].bytes() <= SMALL_MESSAGE_BYTES || !charges[0].account.refuses(0)
     }
 
     fn subtract(&self, bytes: usize) {
-        let mut reservation = self.0.lock();
-        let rest = reservation.bytes().saturating_sub(bytes);
-        reservation.set(rest);
+        for charge in self.0.lock().iter_mut() {
+            charge.set(charge.bytes().saturating_sub(bytes));
+        }
     }
 
     fn clear(&self) {
-        self.0.lock().set(0);
+        self.subtract(usize::MAX);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests WebSockets with a real member, using tungstenite as the client.
 
 use super::*;
-use crate::{api::tests::TestServer, gateway::tests as gateway, memory::MemoryBudget};
+use crate::{api::tests::TestServer, gateway::tests as gateway, memory::MemoryPool};
 use std::error::Error as StdError;
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 
@@ -40,10 +40,10 @@ fn close(code: CloseCode) -> Message {
 async fn fragmented_message_is_reassembled_and_counts_as_memory() {
     let server = gateway::member().await;
     let connection = Connection {
-        account: MemoryBudget::with(1 << 30).account(),
+        account: MemoryPool::new(1 << 30).account(),
         ..Connection::default()
     };
-    let held = || connection.account.load().held;
+    let held = || connection.account.bytes(Use::Request);
     let mut client = client(open(&server, "/v3/lease/keepalive", connection.clone())).await;
     ping(&mut client).await;
     let before = held();

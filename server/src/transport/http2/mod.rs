@@ -72,8 +72,9 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
             connection.graceful_shutdown();
         }
         let response = service.answer(request.map(|stream| bodies.add(stream)));
+        let account = service.account().clone();
         streams.spawn(async move {
-            if let Err(error) = respond(response, reply).await {
+            if let Err(error) = respond(response, reply, account).await {
                 tracing::debug!(%error, "stream ended");
             }
         });

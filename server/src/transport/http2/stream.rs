@@ -2,11 +2,17 @@
 //!
 //! A response is read only as fast as the client's flow control window allows, so its memory stays
 //! charged to the connection until then. If the client resets the stream, the response is dropped,
-//! which cancels the call.
+//! which cancels the call. h2 gets no data without a window for it, so this module sees when a client
+//! stops reading, and can release the response.
 
-use crate::rpc::{ResponseBody, ResponseFuture};
+use crate::{
+    memory::ConnectionMemory,
+    rpc::{ResponseBody, ResponseFuture},
+    transport::watchdog::STALL_TIME,
+};
 use axum::BoxError;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use h2::{Reason, SendStream, server::SendResponse};
 use http::{Response, header::CONTENT_LENGTH};
 use http_body::Body;
@@ -15,11 +21,16 @@ use std::{
     pin::Pin,
     task::{Context, Poll, ready},
 };
+use tokio::time::sleep;
+
+/// A stream asks for this much of the connection's window at a time, so that all streams progress.
+const WINDOW_STEP_BYTES: usize = 128 << 10;
 
 /// Waits for a response and sends it.
 pub async fn respond(
     mut response: ResponseFuture,
     mut reply: SendResponse<Bytes>,
+    account: ConnectionMemory,
 ) -> Result<(), BoxError> {
     let head = poll_fn(|cx| match response.as_mut().poll(cx) {
         Poll::Ready(response) => Poll::Ready(send_head(response, &mut reply)),
@@ -29,7 +40,8 @@ pub async fn respond(
         return Ok(());
     };
     drop(response);
-    let sent = poll_fn(|cx| outgoing.poll_send(cx)).await;
+    let sent = poll_fn(|cx| outgoing.poll_send(&account, cx)).await;
+    // Go clients resume their watches after this code.
     sent.inspect_err(|_| reply.send_reset(Reason::INTERNAL_ERROR))
 }
 
@@ -48,6 +60,7 @@ fn send_head(
         body,
         stream,
         data: None,
+        stall: None,
     }))
 }
 
@@ -57,26 +70,40 @@ struct OutgoingBody {
     stream: SendStream<Bytes>,
     /// Data of `body` that waits for the client's window.
     data: Option<Bytes>,
+    /// Runs while `data` makes no progress, and completes when the watchdog ends the stream.
+    stall: Option<BoxFuture<'static, ()>>,
 }
 
 impl OutgoingBody {
-    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        match self.poll_frames(cx) {
-            Poll::Pending => self.stream.poll_reset(cx).map(as_error),
-            ended => ended,
+    fn poll_send(
+        &mut self,
+        account: &ConnectionMemory,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), BoxError>> {
+        if let ended @ Poll::Ready(_) = self.poll_frames(cx) {
+            return ended;
         }
+        if self.data.is_some() {
+            let stall = self
+                .stall
+                .get_or_insert_with(|| Box::pin(stall(account.clone())));
+            if stall.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Err("the client doesn't read, and memory is short".into()));
+            }
+        }
+        self.stream.poll_reset(cx).map(as_error)
     }
 
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         loop {
-            if self.data.as_ref().is_some_and(|data| !data.is_empty()) {
-                ready!(self.poll_window(cx))?;
-            }
-            if let Some(data) = self.data.take() {
-                let is_last = self.body.is_end_stream();
+            while let Some(data) = &mut self.data {
+                let part = data.split_to(ready!(poll_window(&mut self.stream, data.len(), cx))?);
+                self.stall = None;
+                let is_last =
+                    self.data.take_if(|it| it.is_empty()).is_some() && self.body.is_end_stream();
                 // Clients that use h2 tolerate only a few empty frames on a connection.
-                if is_last || !data.is_empty() {
-                    self.stream.send_data(data, is_last)?;
+                if is_last || !part.is_empty() {
+                    self.stream.send_data(part, is_last)?;
                 }
                 if is_last {
                     return Poll::Ready(Ok(()));
@@ -91,16 +118,26 @@ impl OutgoingBody {
             }
         }
     }
+}
 
-    /// Ready when the client's window has space beyond the data that h2 already holds. An idle stream
-    /// must not call this, because it would take space that other streams need.
-    fn poll_window(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
-        self.stream.reserve_capacity(1);
-        while self.stream.capacity() == 0 {
-            ready!(self.stream.poll_capacity(cx)?).ok_or(Reason::STREAM_CLOSED)?;
-        }
-        Poll::Ready(Ok(()))
+/// Returns how many of `wanted` bytes fit into the client's window, once any do.
+fn poll_window(
+    stream: &mut SendStream<Bytes>,
+    wanted: usize,
+    cx: &mut Context<'_>,
+) -> Poll<Result<usize, h2::Error>> {
+    stream.reserve_capacity(wanted.min(WINDOW_STEP_BYTES));
+    loop {
+        match stream.capacity() {
+            0 if wanted > 0 => ready!(stream.poll_capacity(cx)?).ok_or(Reason::STREAM_CLOSED)?,
+            capacity => return Poll::Ready(Ok(capacity.min(wanted))),
+        };
     }
+}
+
+async fn stall(account: ConnectionMemory) {
+    sleep(STALL_TIME).await;
+    account.stall().await;
 }
 
 /// Converts the reset of a stream to an error.

@@ -4,10 +4,7 @@
 //! client that pauses keeps its watches. Evicted events are read from the history again.
 
 use super::{Delivery, SessionKey};
-use crate::watch::{
-    memory::Headroom,
-    queue::{Load, Origin},
-};
+use crate::watch::queue::{Load, Origin};
 use std::cmp::Reverse;
 
 /// A turn may exceed a queue's limit by this multiple of `Limits::queue_bytes`. It needs more space
@@ -25,7 +22,12 @@ impl Delivery {
 
     /// Whether the queues of all hubs have used up their memory.
     pub fn is_memory_exhausted(&self) -> bool {
-        self.memory.headroom() == Headroom::Exhausted
+        !self.memory.fits(0)
+    }
+
+    /// Whether the queues could double. Long queues stop growing first, which leaves room for others.
+    fn is_memory_ample(&self) -> bool {
+        self.memory.fits(self.memory.bytes())
     }
 
     /// Whether streams wait for [`Delivery::unblock`].
@@ -68,7 +70,7 @@ impl Delivery {
         sizes.sort_unstable();
         for (_, key) in sizes {
             self.evict_queue(key);
-            if self.memory.headroom() == Headroom::Ample {
+            if self.is_memory_ample() {
                 break;
             }
         }
@@ -136,7 +138,7 @@ impl Delivery {
     fn fits(&self, bytes: usize, revisions: u64) -> bool {
         let limits = &self.limits;
         bytes < limits.queue_bytes
-            || (self.memory.headroom() == Headroom::Ample
+            || (self.is_memory_ample()
                 && (bytes < limits.long_queue_bytes || revisions < limits.long_queue_revisions))
     }
 

@@ -48,7 +48,7 @@ fn run_hub(world: &mut World) {
         world.serve(&turn);
     }
     let bytes = world.memory.bytes();
-    assert!(bytes < BUDGET_BYTES * 3 / 4, "{bytes}");
+    assert!(bytes < BUDGET_BYTES, "{bytes}");
     world.delivery.evict();
     world.delivery.unblock();
 }

@@ -20,7 +20,7 @@ const LIMITS: Limits = Limits {
     fragment_bytes: 120,
 };
 
-const BUDGET_BYTES: u64 = 4000;
+const BUDGET_BYTES: u64 = 8000;
 
 #[derive(Clone, Debug)]
 enum Op {

@@ -18,7 +18,7 @@ use super::{
     session::End,
     turn::{HistoryTurn, TurnLimits},
 };
-use crate::memory::{MemoryBudget, MemoryReservation};
+use crate::memory::{MemoryPool, MemoryReservation, Use};
 use std::{
     collections::{HashMap, VecDeque},
     sync::Arc,
@@ -44,7 +44,7 @@ struct World {
     in_transit: HashMap<SessionKey, VecDeque<pb::WatchResponse>>,
     previous_limits: PreviousLimits,
     memory: QueueMemory,
-    /// The memory that other requests take from the budget.
+    /// The memory that other requests take from the pool.
     other_requests: MemoryReservation,
 }
 
@@ -54,8 +54,8 @@ impl World {
     }
 
     fn with_budget(limits: Limits, bytes: u64) -> Self {
-        let budget = MemoryBudget::with(bytes);
-        let memory = QueueMemory::new(&budget);
+        let pool = MemoryPool::new(bytes);
+        let memory = QueueMemory::new(&pool);
         let machine = StateMachine::in_memory();
         let reads = machine.read_handle();
         let mut delivery = Delivery::new(limits, memory.clone());
@@ -65,7 +65,7 @@ impl World {
             reads,
             index: 0,
             memory,
-            other_requests: budget.account().charge(0),
+            other_requests: pool.account().charge(Use::Request, 0),
             feed: VecDeque::new(),
             backlog: Backlog::default(),
             delivery,

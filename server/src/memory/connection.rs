@@ -1,0 +1,207 @@
+//! Counts what each connection holds, and decides about its requests.
+//!
+//! A connection's allowance is proportional to the free memory. So a single connection can use nearly
+//! the whole pool, and the heaviest ones reach their allowance while there is room for the others.
+
+use super::{CALL_BYTES, MemoryPool, POOL_USES, SMALL_MESSAGE_BYTES, USES, Use, responses::Turns};
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicIsize, AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+};
+use tokio::sync::Notify;
+
+/// A connection reports to the pool only when its memory has changed by this much, or is all
+/// released. Otherwise all threads would contend for the pool's counters on every call.
+const REPORT_THRESHOLD_BYTES: usize = 16 << 10;
+/// A connection's requests may hold this many times the free memory.
+const REQUESTS_PER_FREE: usize = 8;
+/// While memory is short, its queued writes may hold one part in this many of the free memory.
+const FREE_PER_QUEUED: usize = 32;
+
+pub(super) struct Account {
+    pub(super) pool: Arc<MemoryPool>,
+    pub(super) turns: Turns,
+    bytes: [AtomicIsize; USES],
+    reported: [AtomicIsize; POOL_USES],
+    moved: AtomicU64,
+    reader: AtomicWaker,
+    stalls_ended: Notify,
+}
+
+impl Account {
+    fn add(&self, to: Use, change: isize) {
+        let now = self.bytes[to as usize].fetch_add(change, Relaxed) + change;
+        if let Some(reported) = self.reported.get(to as usize) {
+            let unreported = now.abs_diff(reported.load(Relaxed));
+            if unreported >= REPORT_THRESHOLD_BYTES || now == 0 && unreported > 0 {
+                self.pool.add(to, now - reported.swap(now, Relaxed));
+                // Another thread may have reported a newer number just before.
+                self.add(to, 0);
+            }
+        } else if to == Use::Queued && change < 0 {
+            self.reader.wake();
+        }
+    }
+}
+
+impl MemoryPool {
+    /// Starts to count the memory of a new connection.
+    pub fn account(self: &Arc<Self>) -> ConnectionMemory {
+        ConnectionMemory(Some(Arc::new(Account {
+            pool: self.clone(),
+            turns: Turns::new(),
+            bytes: Default::default(),
+            reported: Default::default(),
+            moved: AtomicU64::new(0),
+            reader: AtomicWaker::new(),
+            stalls_ended: Notify::new(),
+        })))
+    }
+}
+
+/// The memory that the server holds for one connection. The default value counts and limits nothing.
+#[derive(Clone, Default)]
+pub struct ConnectionMemory(pub(super) Option<Arc<Account>>);
+
+impl fmt::Debug for ConnectionMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ConnectionMemory")
+    }
+}
+
+impl ConnectionMemory {
+    /// Counts memory until the returned value is dropped.
+    pub fn charge(&self, used_for: Use, bytes: usize) -> MemoryReservation {
+        let mut charge = MemoryReservation {
+            account: self.clone(),
+            used_for,
+            bytes: 0,
+        };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Counts a buffer as unsent until its last clone or slice is dropped.
+    pub fn attach(&self, buffer: Bytes) -> Bytes {
+        let charge = self.charge(Use::Unsent, buffer.len());
+        holding(buffer, charge)
+    }
+
+    /// What the connection holds for one purpose.
+    pub fn bytes(&self, of: Use) -> usize {
+        let account = self.0.as_ref();
+        account.map_or(0, |it| it.bytes[of as usize].load(Relaxed) as usize)
+    }
+
+    /// Records how many bytes the socket has sent and received in total.
+    pub fn set_moved(&self, bytes: u64) {
+        self.0.iter().for_each(|it| it.moved.store(bytes, Relaxed));
+    }
+
+    /// See [`Self::set_moved`].
+    pub fn moved(&self) -> u64 {
+        self.0.as_ref().map_or(0, |it| it.moved.load(Relaxed))
+    }
+
+    /// See [`MemoryPool::is_short`].
+    pub fn is_short(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.pool.is_short())
+    }
+
+    /// Whether the connection's requests would exceed its allowance with this many more bytes.
+    pub fn refuses(&self, bytes: usize) -> bool {
+        self.exceeds(bytes, |pool| pool.size)
+    }
+
+    /// Like [`Self::refuses`], for a small call that has a reserve beyond the pool.
+    pub fn refuses_vital(&self) -> bool {
+        self.exceeds(0, |pool| pool.size + pool.margin())
+    }
+
+    fn exceeds(&self, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
+        let held = self.bytes(Use::Request) + bytes;
+        // Unsent responses count a little less, so that they alone get no request refused.
+        let free = |it: &MemoryPool| {
+            (size(it) + it.bytes(Use::Unsent) / 8).saturating_sub(it.used() + bytes)
+        };
+        held > SMALL_MESSAGE_BYTES
+            && (self.0.as_ref()).is_some_and(|it| held > REQUESTS_PER_FREE * free(&it.pool))
+    }
+
+    /// Ready if the socket may be read. Only queued writes are a reason to pause, because they end
+    /// without the client's help. Responses need its window updates.
+    pub fn poll_readable(&self, cx: &Context<'_>) -> Poll<()> {
+        let Some(account) = self.0.as_ref().filter(|it| it.pool.is_short()) else {
+            return Poll::Ready(());
+        };
+        account.reader.register(cx.waker());
+        let queued_max = SMALL_MESSAGE_BYTES.max(account.pool.free() / FREE_PER_QUEUED);
+        match self.bytes(Use::Queued) > queued_max {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        }
+    }
+
+    /// Counts a call as stalled. Returns when it has to end.
+    pub async fn stall(&self) {
+        let Some(account) = &self.0 else {
+            return std::future::pending().await;
+        };
+        let _stalled = self.charge(Use::Stalled, CALL_BYTES);
+        account.stalls_ended.notified().await;
+    }
+
+    /// Ends the calls that wait in [`Self::stall`].
+    pub fn end_stalled(&self) {
+        (self.0.iter()).for_each(|it| it.stalls_ended.notify_waiters());
+    }
+}
+
+/// Memory of a connection, released when dropped.
+pub struct MemoryReservation {
+    /// The connection.
+    pub account: ConnectionMemory,
+    used_for: Use,
+    bytes: usize,
+}
+
+impl MemoryReservation {
+    /// The size of the reservation.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes the size of the reservation.
+    pub fn set(&mut self, bytes: usize) {
+        let change = bytes as isize - std::mem::replace(&mut self.bytes, bytes) as isize;
+        if let Some(account) = self.account.0.as_ref().filter(|_| change != 0) {
+            account.add(self.used_for, change);
+        }
+    }
+}
+
+impl Drop for MemoryReservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// Returns the same bytes. `guard` is dropped with their last clone or slice, so it follows them into
+/// the buffers of the HTTP library.
+pub fn holding(buffer: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<G>(Bytes, G);
+
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+
+    Bytes::from_owner(Guarded(buffer, guard))
+}

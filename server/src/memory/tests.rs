@@ -1,0 +1,167 @@
+//! Tests who passes, who waits and who is refused.
+
+use super::*;
+use crate::error::ApiError;
+use bytes::Bytes;
+use futures_util::{FutureExt as _, poll};
+use std::{future::poll_fn, pin::pin, time::Duration};
+use sternpost_metrics::AdmissionEvent;
+use tokio::time::{Instant, timeout};
+
+const MIB: usize = 1 << 20;
+
+/// 96 MiB fit, and a response may have 112 MiB.
+fn pool() -> Arc<MemoryPool> {
+    MemoryPool::new(128 << 20)
+}
+
+async fn reserve(account: &ConnectionMemory, mib: usize) -> Result<ResponseMemory, ApiError> {
+    account
+        .reserve(mib * MIB, AdmissionEvent::MemoryAwaited)
+        .await
+}
+
+fn response(account: &ConnectionMemory, mib: usize) -> Vec<Bytes> {
+    let mut buffers = vec![Bytes::from(vec![0; MIB]); mib];
+    let memory = reserve(account, mib).now_or_never().expect("no wait");
+    memory.unwrap().attach(&mut buffers);
+    buffers
+}
+
+#[test]
+fn small_changes_reach_the_pool_at_the_latest_with_the_last_release() {
+    let pool = pool();
+    let account = pool.account();
+    let mut charge = account.charge(Use::Request, 100_000);
+    let _counted_elsewhere = account.charge(Use::Pinned, MIB);
+    charge.set(10_000);
+    charge.set(9_999);
+    assert_eq!((pool.used(), account.bytes(Use::Request)), (10_000, 9_999));
+    drop(charge);
+    assert_eq!(pool.used(), 0);
+}
+
+#[test]
+fn a_buffer_is_charged_until_its_last_slice_is_dropped() {
+    let account = pool().account();
+    let slice = account.attach(vec![7; 1000].into()).slice(..1);
+    assert_eq!(account.bytes(Use::Unsent), 1000);
+    drop(slice);
+    assert_eq!(account.bytes(Use::Unsent), 0);
+}
+
+#[test]
+fn heavy_connections_are_refused_while_there_is_room_for_others() {
+    for heavy in [1, 2, 8] {
+        let pool = pool();
+        let (accounts, mut held) = (Vec::from_iter((0..heavy).map(|_| pool.account())), vec![]);
+        for account in accounts.iter().cycle().take_while(|it| !it.refuses(0)) {
+            held.push(account.charge(Use::Request, 100_000));
+        }
+        assert!((112 * MIB..128 * MIB).contains(&pool.used()), "{heavy}");
+        assert!(!pool.account().refuses(MIB) && !accounts[0].refuses_vital());
+    }
+}
+
+#[test]
+fn only_small_requests_of_light_connections_pass_beyond_the_pool() {
+    let pool = pool();
+    let heavy = pool.account().charge(Use::Request, 200 * MIB);
+    assert!(heavy.account.refuses_vital());
+    assert!(!pool.account().refuses(SMALL_MESSAGE_BYTES));
+    assert!(pool.account().refuses(SMALL_MESSAGE_BYTES + 1));
+}
+
+#[tokio::test]
+async fn the_largest_response_leaves_room_for_the_requests_of_its_connection() {
+    let account = pool().account();
+    assert!(!account.needs_reservation(10_000));
+    let _unread = response(&account, account.response_max() / MIB);
+    let _events = account.charge(Use::Unsent, 16 * MIB);
+    assert!(!account.refuses(8 * MIB) && account.needs_reservation(10_000));
+}
+
+#[tokio::test]
+async fn a_socket_pauses_only_for_its_own_queued_writes() {
+    let pool = pool();
+    let (writer, reader) = (pool.account(), pool.account());
+    let readable = |it: ConnectionMemory| poll_fn(move |cx| it.poll_readable(cx));
+    let queued = writer.charge(Use::Queued, 10 * MIB);
+    assert!(poll!(readable(writer.clone())).is_ready());
+    let _unread = response(&reader, 100);
+    assert!(poll!(readable(reader)).is_ready());
+    let paused = tokio::spawn(readable(writer));
+    tokio::task::yield_now().await;
+    assert!(!paused.is_finished());
+    drop(queued);
+    timeout(Duration::from_secs(10), paused)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
+async fn memory_is_released_as_the_buffers_are_sent() {
+    let pool = pool();
+    let account = pool.account();
+    let mut buffers = response(&account, 110);
+    let mut next = pin!(reserve(&account, 10));
+    while buffers.len() + 10 > 96 {
+        assert!(poll!(&mut next).is_pending() && pool.is_short());
+        assert_eq!(pool.used(), buffers.len() * MIB);
+        buffers.remove(0);
+    }
+    assert!(poll!(&mut next).is_ready() && !pool.is_short());
+}
+
+#[tokio::test]
+async fn only_a_few_short_responses_overtake_the_line() {
+    let pool = pool();
+    let [heavy, one, other] = [(); 3].map(|()| pool.account());
+    let _unread = response(&heavy, 60);
+    let mut long = pin!(reserve(&heavy, 60));
+    assert!(poll!(&mut long).is_pending());
+    let short = response(&heavy, 4);
+    assert!(!heavy.response(0).try_grow(1) && !one.response(0).try_grow(5 * MIB));
+    let _short = response(&one, 4);
+    let mut third = pin!(reserve(&other, 4));
+    assert!(poll!(&mut third).is_pending());
+    assert!(pool.account().response(0).try_grow(SMALL_MESSAGE_BYTES));
+    drop(short);
+    assert!(poll!(&mut third).is_ready());
+}
+
+#[tokio::test]
+async fn connections_take_turns() {
+    let pool = pool();
+    let (busy, other) = (pool.account(), pool.account());
+    let unread = response(&busy, 64);
+    let mut reads = [&busy, &busy, &other].map(|it| Box::pin(reserve(it, 64)));
+    for read in &mut reads {
+        assert!(poll!(read).is_pending());
+    }
+    drop(unread);
+    assert!(poll!(&mut reads[0]).is_ready());
+    assert!(poll!(&mut reads[1]).is_pending());
+    assert!(poll!(&mut reads[2]).is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_waits_long_for_responses_but_not_for_watches() {
+    for (held_for, seconds) in [(Use::Unsent, 300), (Use::Request, 10)] {
+        let (pool, began) = (pool(), Instant::now());
+        let _held = pool.account().charge(held_for, 100 * MIB);
+        let refusal = reserve(&pool.account(), 30).await.err();
+        assert_eq!(refusal, Some(ApiError::RequestTooManyRequests));
+        assert_eq!(began.elapsed().as_secs(), seconds);
+    }
+}
+
+#[test]
+fn guesses_take_at_most_a_quarter_of_the_pool() {
+    let account = pool().account();
+    assert_eq!(
+        Vec::from_iter(std::iter::from_fn(|| account.spare(MIB))).len(),
+        32
+    );
+}
