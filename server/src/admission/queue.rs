@@ -16,8 +16,12 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
 /// Admits work while its window has room. The last slot may exceed the window.
 pub struct FairQueue(Mutex<State>);
@@ -31,6 +35,7 @@ struct State {
     /// The flows with a spare slot, and the weight of these slots: about half a window at most.
     spare_holders: BTreeSet<Flow>,
     spare_used: u64,
+    completed_at: Instant,
 }
 
 struct Waiter {
@@ -58,6 +63,7 @@ impl FairQueue {
             arrivals: 0,
             spare_holders: BTreeSet::new(),
             spare_used: 0,
+            completed_at: Instant::now(),
         })))
     }
 
@@ -100,6 +106,15 @@ impl FairQueue {
             .expect("only this future or a grant removes the waiter");
         ScopeGuard::into_inner(place);
         slot
+    }
+
+    /// Returns once no work has completed for `patience`, counted from now at the earliest.
+    pub async fn until_stuck(&self, patience: Duration) {
+        let mut left = patience;
+        while !left.is_zero() {
+            sleep(left).await;
+            left = patience.saturating_sub(self.0.lock().completed_at.elapsed());
+        }
     }
 
     /// Charges work to a flow that turned out to be more than its estimate.
@@ -195,9 +210,9 @@ impl Drop for Slot {
         }
         if *self.is_completed.get_mut() {
             let is_full = !state.waiting.is_empty();
-            state
-                .window
-                .adapt(self.weight, self.began.elapsed(), is_full);
+            state.completed_at = Instant::now();
+            let took = state.completed_at - self.began;
+            state.window.adapt(self.weight, took, is_full);
         }
         let admitted = Vec::from_iter(std::iter::from_fn(|| state.pop()));
         drop(state);
@@ -269,6 +284,22 @@ mod tests {
         let mut waiting: Waiting = (0..100).map(|_| join(&queue, 1, 0)).collect();
         let _kept = admitted(&mut waiting);
         assert!(join(&queue, 1, 1).1.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queue_is_stuck_only_after_its_last_completed_work() {
+        let (queue, began) = (FairQueue::new(Window::fixed(1)), Instant::now());
+        let work = async {
+            for is_completed in [true, true, false] {
+                let slot = queue.try_enter(1).unwrap();
+                sleep(Duration::from_secs(5)).await;
+                if is_completed {
+                    slot.complete();
+                }
+            }
+        };
+        tokio::join!(work, queue.until_stuck(Duration::from_secs(7)));
+        assert_eq!(began.elapsed().as_secs(), 17);
     }
 
     proptest! {

@@ -69,7 +69,9 @@ impl RequestBody {
         if passed == all && self.withheld.is_empty() {
             return Ok(data);
         }
-        self.call.hold(all);
+        // The buffer of a large request grows in steps, and tonic copies it.
+        let overhead = all.saturating_sub(SMALL_MESSAGE_BYTES) / 2;
+        self.call.hold(all + overhead);
         self.pinned = Some(self.call.account.charge(Use::Pinned, all - passed));
         // A refusal would end all watches of a stream. No ordinary request of a stream is that large.
         if !method.client_streams || all - passed > SMALL_MESSAGE_BYTES {

@@ -24,7 +24,6 @@ use sternpost_metrics::AdmissionEvent;
 use sternpost_raft::{Admitted, ProposalGuard};
 use sternpost_storage::Response;
 use sternpost_telemetry::traces;
-use tokio::time::timeout;
 use tonic::Status;
 
 /// Bounds on the writes in flight. The lower one keeps a disk busy with large values. The upper one
@@ -112,11 +111,16 @@ impl Ticket<'_> {
             AdmissionEvent::WriteQueued.count();
             admission.writes.enter(flow, weight, weight).await
         };
-        let Ok(slot) = timeout(admission.reader.member.config.request_timeout(), slot).await else {
-            AdmissionEvent::QueueTimedOut.count();
-            return Err(ApiError::Timeout);
-        };
-        self.write = Some(Arc::new(slot));
+        // etcd has no such queue, so waiting is no error while the queue moves.
+        let patience = admission.reader.member.config.request_timeout();
+        tokio::select! {
+            biased;
+            slot = slot => self.write = Some(Arc::new(slot)),
+            () = admission.writes.until_stuck(patience) => {
+                AdmissionEvent::QueueTimedOut.count();
+                return Err(ApiError::Timeout);
+            }
+        }
         // The writes before this one may have used up the space.
         admission.quota.check(self.growth).await
     }

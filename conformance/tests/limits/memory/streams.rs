@@ -20,7 +20,7 @@ async fn put(target: &Target, key: String, bytes: usize) {
         value: vec![b'v'; bytes].into(),
         ..Default::default()
     };
-    target.client().await.kv.put(put).await.unwrap();
+    target.client().await.kv.put(put).await.expect("a put");
 }
 
 fn create(key: String) -> pb::WatchRequest {
