@@ -1,7 +1,8 @@
 //! Converts a JSON value to a message in protobuf's wire format.
 //!
-//! The rules are those of Go's `protojson`, with three additions that etcd 3.4 and 3.5 accept: `null`
-//! for any message, several fields of a oneof, and bytes as an array of numbers.
+//! The rules are those of Go's `protojson`, with additions that etcd 3.4 and 3.5 accept: `null`
+//! for any message, several fields of a oneof, bytes as an array of numbers, and any number of line
+//! breaks in base64.
 
 use super::{
     go::JsonError,
@@ -241,6 +242,9 @@ fn integer<T: std::str::FromStr>(token: &Token<'_>) -> Option<T> {
 /// Decodes base64 in the standard or the URL-safe alphabet, with or without padding or line
 /// breaks.
 fn bytes(text: &str) -> Option<Vec<u8>> {
+    if text.contains(['\r', '\n']) {
+        return bytes(&text.replace(['\r', '\n'], ""));
+    }
     let alphabet: &Alphabet = match text.contains(['-', '_']) {
         true => &URL_SAFE,
         false => &STANDARD,
@@ -252,12 +256,7 @@ fn bytes(text: &str) -> Option<Vec<u8>> {
     let config = GeneralPurposeConfig::new()
         .with_decode_allow_trailing_bits(true)
         .with_decode_padding_mode(padding);
-    let engine = GeneralPurpose::new(alphabet, config);
-    if text.contains(['\r', '\n']) {
-        let joined = text.replace(['\r', '\n'], "");
-        return engine.decode(joined).ok();
-    }
-    engine.decode(text).ok()
+    GeneralPurpose::new(alphabet, config).decode(text).ok()
 }
 
 /// Encodes a length as a varint that fills the reserved bytes.

@@ -133,6 +133,8 @@ fn requests_for_etcd_3_5_keep_their_meaning() {
     };
     for (old, new) in [
         ("null", "{}"),
+        (r#"{"key":"YQ==\n"}"#, r#"{"key":"YQ=="}"#),
+        (r#"{"key":"YWJj\r\nYQ=="}"#, r#"{"key":"YWJjYQ=="}"#),
         (r#"{"key":[97,255]}"#, r#"{"key":"Yf8="}"#),
         (r#"{"version":1,"lease":0}"#, r#"{"lease":0}"#),
         (r#"{"lease":0,"version":1}"#, r#"{"lease":0}"#),
