@@ -65,6 +65,9 @@ impl Diagnosis {
         };
         let verdict = match self.is_ready_to_switch {
             None => "",
+            Some(true) if !self.findings.is_empty() => {
+                "Follow the advice above before you switch to Sternpost.\n"
+            }
             Some(true) => "The cluster is ready to switch to Sternpost.\n",
             Some(false) => "The cluster is not ready to switch to Sternpost.\n",
         };

@@ -128,7 +128,8 @@ fn stricter_checks(members: &[CheckedMember]) -> Vec<Finding> {
                 "etcd {version} serves some calls without a valid token. Sternpost needs one for \
                  MemberList, Status, Alarm, LeaseKeepAlive and the other lease calls, and the role \
                  root for Compact, MoveLeader and changing alarms. Patroni before 4.1.1 then makes \
-                 PostgreSQL read-only."
+                 PostgreSQL read-only, and an etcdctl as old as this etcd fails in `endpoint health \
+                 --cluster`, even with --user."
             ),
             "Before the switch, upgrade Patroni to 4.1.1 or later, and give a user to the probes and jobs that make these calls.",
         )
@@ -299,6 +300,23 @@ mod tests {
         assert!(check("--heartbeat-interval=900").unwrap()[0].contains("without its variables"));
         assert!(check("--max-snapshots=3").unwrap()[0].contains("--max-snapshots"));
         assert!(check("--config-file=/a").unwrap()[0].contains("not visible"));
+    }
+
+    #[test]
+    fn only_a_cluster_without_warnings_is_called_ready() {
+        for (version, is_ready) in [("3.5.27", false), ("3.5.36", true)] {
+            let member = CheckedMember {
+                etcd_version: Some(version.to_owned()),
+                ..CheckedMember::default()
+            };
+            let diagnosis = Diagnosis {
+                findings: stricter_checks(&[member]),
+                is_ready_to_switch: Some(true),
+                ..Diagnosis::default()
+            };
+            let text = diagnosis.text();
+            assert_eq!(text.contains("ready to switch"), is_ready, "{text}");
+        }
     }
 
     #[test]
