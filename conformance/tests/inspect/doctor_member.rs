@@ -201,7 +201,15 @@ fn a_backup_volume_goes_missing() {
     });
     assert!(!target.log_text().contains("own disk"));
     fs::rename(&url, dir.path().join("unmounted")).expect("the directory is ours");
-    finds("backup-location", &at(&target));
+    wait::until("the finding", LIMIT, || {
+        let output = sternpost(&format!("doctor -w json {}", at(&target)));
+        let all = json(&output.answer);
+        let found = all["findings"].as_array()?;
+        found.iter().find(|it| it["check"] == "backup-location")?;
+        // Only other findings, as on a busy machine, change the exit code.
+        assert_eq!(output.code == 0, found.len() == 1, "{all}");
+        Some(())
+    });
     assert_eq!(target.log_text().matches("own disk").count(), 1);
 }
 

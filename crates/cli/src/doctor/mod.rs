@@ -28,6 +28,8 @@ use survey::Survey;
 /// Checks a Sternpost or etcd cluster, or the data of a stopped member, and says what to do about each problem
 ///
 /// Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
+///
+/// The finding backup-location alone leaves the exit code at 0.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -90,7 +92,12 @@ impl Doctor {
                 .map(|(url, why)| format!("{url}: {why}"));
             return Err(Failure::Work(errors.collect::<Vec<_>>().join("; ")));
         }
-        match diagnosis.findings.is_empty() {
+        // A local backup directory may be intended, and must not fail the scripts of such a site.
+        match diagnosis
+            .findings
+            .iter()
+            .all(|it| it.check == "backup-location")
+        {
             true => Ok(text),
             false => Err(Failure::Findings(text)),
         }
