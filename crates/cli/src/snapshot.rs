@@ -275,6 +275,7 @@ fn restore_directory(source: &Directory, config: &Config, bump: Bump) -> anyhow:
             format!("{from} has no readable state: restore another member's directory, or a backup")
         })?
         .view;
+    source.check_log_is_related()?;
     restore(config, bump, 0, |store, scratch| {
         let path = scratch.join("snapshot");
         eprintln!("writing a temporary snapshot");

@@ -6,6 +6,7 @@ use super::{
     site::Site,
 };
 use std::path::Path;
+use sternpost_conformance::binaries;
 
 #[test]
 fn a_restore_passes_damage_that_the_store_covers_and_reports_the_rest() {
@@ -60,4 +61,65 @@ fn a_member_starts_on_a_second_copy_over_a_first_one() {
     site.follow(&checked.errors);
     site.assert_keys(0);
     assert!(!first.exists());
+}
+
+/// A site with the directory `data` of an unrelated cluster, whose timeline is its cluster ID.
+fn site_with_old_data() -> Site {
+    let site = Site::new(1);
+    let archive = binaries::conformance_dir().join("testdata/backups-1.tar.gz");
+    let unpacked = site.shell(&format!("tar -xzf '{}' data", archive.display()));
+    assert_eq!(unpacked.code, 0, "{unpacked:?}");
+    site
+}
+
+/// Runs a command line whose stderr must contain `text`, and returns its stderr.
+fn says(site: &Site, line: &str, text: &str) -> String {
+    let output = site.shell(line);
+    assert!(output.errors.contains(text), "{line}: {output:?}");
+    output.errors
+}
+
+#[test]
+fn a_store_without_its_log_and_current_file_stays_in_its_history() {
+    let site = site_with_old_data();
+    site.shell("cp -a data copy && rm -r copy/member/wal copy/member/state/CURRENT");
+    let printed = says(&site, "sternpost check copy", ">CURRENT");
+    let repair = printed.split('`').find(|it| it.ends_with(">CURRENT"));
+    site.shell(&format!("cd copy/member/state && {}", repair.unwrap()));
+    let printed = says(&site, "sternpost check copy data", "newest data is in data");
+    assert!(printed.contains("readable up to revision 4"), "{printed}");
+}
+
+#[test]
+fn the_files_of_two_clusters_are_kept_apart() {
+    let mut site = site_with_old_data();
+    site.start_all();
+    site.write(0);
+    site.hosts.stop(0);
+    let mixture = "sternpost snapshot restore data --source-wal-dir volume0/member/wal";
+    says(&site, mixture, "seems to be the log of another cluster");
+    site.shell("mv data/member volume0/retired");
+    let choice = "sternpost check volume0/member --restore";
+    says(&site, "sternpost check volume0 --restore", choice);
+    says(&site, choice, "snapshot restore volume0/member");
+}
+
+#[test]
+fn check_says_when_a_compaction_may_hide_a_fork() {
+    let mut site = Site::new(1);
+    site.start_all();
+    site.write(0);
+    site.hosts.copy_volume(0, &site.hosts.path("copy"));
+    site.write(0);
+    let (revision, endpoint) = (site.revision, site.hosts.endpoint(0));
+    let compacted = site.shell(&format!(
+        "etcdctl compact {revision} --endpoints {endpoint} --dial-timeout 60s --command-timeout 60s"
+    ));
+    assert_eq!(compacted.code, 0, "{compacted:?}");
+    site.hosts.stop(0);
+    says(
+        &site,
+        "sternpost check copy volume0",
+        "has compacted the revisions of copy",
+    );
 }

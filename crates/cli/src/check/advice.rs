@@ -1,11 +1,14 @@
 //! The next steps after a check. Each command or action is an indented line.
 
-use super::source::{Source, quote};
+use super::{
+    directory::Directory,
+    source::{Source, quote},
+};
 use chrono::Utc;
 use std::cmp::Reverse;
 use sternpost_backup::{format_time, unused_revision};
 use sternpost_proto::internal::MemberRecord;
-use sternpost_storage::LogMark;
+use sternpost_storage::{LogMark, layout};
 
 /// The source with the newest data, among others that it contains.
 pub struct Advice<'a> {
@@ -39,14 +42,12 @@ pub fn choice(newest: &[&Source<'_>], all: &[Source<'_>]) -> String {
         };
         let contained = all.iter().filter(|it| history.contains(&it.history));
         let (dirs, backups): (Vec<_>, Vec<_>) = contained.partition(|it| it.directory.is_some());
+        let dirs: Vec<_> = dirs.into_iter().filter_map(|it| it.directory).collect();
         let backups = backups
             .into_iter()
             .filter(|it| it.history.timeline() == own.timeline);
-        let words: Vec<_> = dirs
-            .into_iter()
-            .chain(backups)
-            .map(|it| it.for_check.as_str())
-            .collect();
+        let mut words = selection(&dirs);
+        words.extend(backups.map(|it| it.for_check.clone()));
         text += &format!(
             "Revision {} of timeline {}{origin}:\n  sternpost check {} --restore\n",
             history.last.revision,
@@ -55,6 +56,25 @@ pub fn choice(newest: &[&Source<'_>], all: &[Source<'_>]) -> String {
         );
     }
     text
+}
+
+/// The arguments with which `check` reads exactly these directories.
+fn selection(dirs: &[&Directory]) -> Vec<String> {
+    let names_logs = dirs.iter().any(|it| it.has_separate_log());
+    let mut words = Vec::new();
+    for dir in dirs {
+        // The data directory would bring in its retired data, which may be another history.
+        let path = match layout::retired(&dir.path).is_dir() {
+            true => &dir.inventory.member,
+            false => &dir.path,
+        };
+        words.push(quote(&path.to_string_lossy()));
+        if names_logs {
+            let wal = quote(&dir.inventory.wal.to_string_lossy());
+            words.push(format!("--wal-dir {wal}"));
+        }
+    }
+    words
 }
 
 /// The commands that give a member an empty directory and a new ID.
@@ -90,6 +110,21 @@ impl<'a> Advice<'a> {
             newest,
             all,
             voters,
+        }
+    }
+
+    /// Names the sources that are only assumed to be older states of the newest one.
+    pub fn warn_of_unverified(&self) {
+        let Source { name, history, .. } = self.newest;
+        for older in self
+            .all
+            .iter()
+            .filter(|it| history.has_compacted(&it.history))
+        {
+            eprintln!(
+                "warning: {name} has compacted the revisions of {0}; if the cluster was ever reverted to an older copy, keep {0}, which may have other writes",
+                older.name
+            );
         }
     }
 

@@ -5,7 +5,11 @@ use std::path::{Path, PathBuf};
 use sternpost_datadir::inventory::{Examined, Inventory};
 use sternpost_proto::etcdserverpb::AlarmType;
 use sternpost_raft::{Identity, Inspected};
-use sternpost_storage::{ReadView, error::ADVICE, layout::Marker};
+use sternpost_storage::{
+    MemberId, ReadView,
+    error::ADVICE,
+    layout::{self, Marker},
+};
 
 /// The markers that keep a member from simply starting, and what they mean.
 const OBSTACLES: [(Marker, &str); 4] = [
@@ -68,6 +72,31 @@ impl Directory {
         })
     }
 
+    /// Whether the log is outside its default place.
+    pub fn has_separate_log(&self) -> bool {
+        self.inventory.wal != layout::log(&self.inventory.member, None)
+    }
+
+    /// Whether the state has, or once had, a member with this ID.
+    pub fn knows_member(&self, id: u64) -> bool {
+        self.data().state.as_ref().is_some_and(|state| {
+            state.view.is_removed_member(MemberId(id))
+                || state.view.members().iter().any(|it| it.0.0 == id)
+        })
+    }
+
+    /// Fails if the state may combine the store of one cluster with the log of another.
+    pub fn check_log_is_related(&self) -> anyhow::Result<()> {
+        let owner = self.identity().member_id;
+        anyhow::ensure!(
+            owner == 0 || !self.has_separate_log() || self.knows_member(owner),
+            "{} seems to be the log of another cluster: correct or omit --source-wal-dir; if its member was still joining, copy the log to {}",
+            self.inventory.wal.display(),
+            layout::log(&self.inventory.member, None).display()
+        );
+        Ok(())
+    }
+
     /// Whether its member can run on this directory.
     pub fn can_start(&self) -> bool {
         self.data().damage.is_empty() && self.obstacles().next().is_none()
@@ -108,6 +137,13 @@ impl Directory {
     fn loss(&self) -> Option<String> {
         let data = self.data();
         let Some(state) = &data.state else {
+            // This file of RocksDB holds only the name of the newest manifest.
+            if self.damage().any(|it| it.contains("CURRENT")) {
+                return Some(format!(
+                    "has no readable state, but may be intact except for one file: keep a copy, run `ls MANIFEST-* | sort -V | tail -1 >CURRENT` in {}, and check again",
+                    self.inventory.store.display()
+                ));
+            }
             let hint = data.last_logged.map(|last| format!(
  "; its log ends at {}, and may continue the store of another member of its cluster: `sternpost check DATA-DIR --wal-dir {} --restore`", last.index + 1, self.inventory.wal.display()));
             return Some(format!("has no readable state{}", hint.unwrap_or_default()));

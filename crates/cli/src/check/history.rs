@@ -66,6 +66,12 @@ impl History {
             && !self.has_other_changes(other, point.revision)
     }
 
+    /// Whether this copy has compacted all revisions of `other`, which can hide that they forked.
+    pub fn has_compacted(&self, other: &Self) -> bool {
+        let compacted = self.view.as_ref().map_or(0, |it| it.compact_revision());
+        self.timeline() == other.timeline() && compacted > other.last.revision
+    }
+
     fn continues(&self, other: &Self) -> bool {
         let (own, theirs) = (self.last, other.last);
         match (self.term, other.term) {

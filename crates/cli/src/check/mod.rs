@@ -71,7 +71,7 @@ impl Check {
         let directories = self.directories(&given, is_single).map_err(Failure::work)?;
         let mut sources: Vec<_> = directories
             .iter()
-            .filter_map(Source::of_directory)
+            .filter_map(|it| Source::of_directory(it, &directories))
             .chain(backups)
             .collect();
         sources.sort_by_key(|it| !it.can_start());
@@ -88,6 +88,7 @@ impl Check {
             ),
             [only] => {
                 let advice = Advice::new(only, &sources);
+                advice.warn_of_unverified();
                 let steps = advice.for_one_of_several().filter(|_| is_single);
                 let steps = steps.or_else(|| advice.restart().filter(|_| !self.restore));
                 let verdict = if is_single { "The" } else { "The newest" };

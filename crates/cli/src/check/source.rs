@@ -4,7 +4,6 @@ use super::{directory::Directory, history::History};
 use crate::{backup::text_field, print::Field};
 use std::path::Path;
 use sternpost_backup::{Timeline, lineage};
-use sternpost_storage::layout;
 
 /// A readable copy of a cluster's data.
 pub struct Source<'a> {
@@ -20,14 +19,18 @@ pub struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// `None` if the directory has no readable state.
-    pub fn of_directory(directory: &'a Directory) -> Option<Self> {
+    /// `None` if the directory has no readable state. `all` are the compared directories.
+    pub fn of_directory(directory: &'a Directory, all: &[Directory]) -> Option<Self> {
         let (state, found) = (directory.data().state.as_ref()?, &directory.inventory);
-        let (view, cluster_id) = (&state.view, directory.identity().cluster_id);
+        // Only logs have the cluster ID, which is also the timeline of a cluster that etcd founded.
+        let mut owners = all.iter().filter_map(|it| it.data().identity);
+        let peer = owners.find(|it| directory.knows_member(it.member_id));
+        let identity = directory.data().identity.or(peer);
+        let (view, cluster_id) = (&state.view, identity.map_or(0, |it| it.cluster_id));
         let word = |path: &Path| quote(&path.to_string_lossy());
-        let words = |flag| match found.wal == layout::log(&found.member, None) {
-            true => word(&directory.path),
-            false => format!("{} {flag} {}", word(&directory.path), word(&found.wal)),
+        let words = |flag| match directory.has_separate_log() {
+            false => word(&directory.path),
+            true => format!("{} {flag} {}", word(&directory.path), word(&found.wal)),
         };
         let points = state.points.iter().filter(|_| view.digest_is_comparable());
         Some(Self {
