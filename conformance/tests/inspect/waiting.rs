@@ -81,6 +81,32 @@ async fn lock_calls_behind_a_rate_are_shown_and_leave_with_their_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_calls_follow_a_changed_rate() {
+    let target = server("").without_fsync().start();
+    let client = target.client().await;
+    client.kv.clone().put(put_of("/a/1", 10_000)).await.unwrap();
+    // One read uses up either low rate for over an hour.
+    set(&target, "--prefix /a/ --read-bytes 2");
+    let read = || {
+        let mut kv = client.kv.clone();
+        let request = pb::RangeRequest {
+            key: "/a/1".into(),
+            ..Default::default()
+        };
+        async move { kv.range(request).await.unwrap() }
+    };
+    read().await;
+    let mut reads = JoinSet::from_iter((0..10).map(|_| read()));
+    wait_for_waiting(&target, 10);
+    set(&target, "--prefix /a/ --read-bytes 1");
+    reads.join_next().await.unwrap().unwrap();
+    assert!(top(&target, "")["total"]["waiting"].as_u64() > Some(0));
+    set(&target, "--prefix /a/ --read-bytes 1MB --for 1h");
+    wait_for_waiting(&target, 0);
+    reads.join_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_and_other_connections_log_in_during_a_flood() {
     let target = server("--bcrypt-cost=9").without_fsync().start();
     for line in ["user add root:pw", "user add app:pw", "auth enable"] {

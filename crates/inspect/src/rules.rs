@@ -4,7 +4,7 @@ use crate::{ClientName, escape};
 use sternpost_proto::sternpostpb::{ChangeLimitsRequest, LimitRule, limit_rule::Kind};
 use sternpost_storage::{
     feature_level,
-    limits::{RULES_MAX, identity, is_temporary, subject},
+    limits::{RULES_MAX, has_expired, identity, is_temporary, subject},
 };
 use thiserror::Error;
 
@@ -92,8 +92,23 @@ pub fn resolve(
 }
 
 /// Whether `rule` takes the place of `other` until it expires.
-pub fn suspends(rule: &LimitRule, other: &LimitRule) -> bool {
+fn suspends(rule: &LimitRule, other: &LimitRule) -> bool {
     is_temporary(rule) && identity(other) == (subject(rule), rule.only_warns, false)
+}
+
+/// The candidate that now applies in the place of `rule`, which may be `rule` itself.
+pub fn in_force<'a, T>(
+    rule: &LimitRule,
+    candidates: impl Iterator<Item = &'a T>,
+    rule_of: impl Fn(&T) -> &LimitRule,
+) -> Option<&'a T> {
+    let applies = |it: &LimitRule| {
+        (subject(it), it.only_warns) == (subject(rule), rule.only_warns)
+            && !has_expired(it, crate::unix_millis() as i64)
+    };
+    candidates
+        .filter(|&it| applies(rule_of(it)))
+        .max_by_key(|&it| is_temporary(rule_of(it)))
 }
 
 /// The feature level from which setting these rules replaces only their own predecessors.

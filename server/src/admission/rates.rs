@@ -18,15 +18,15 @@ use std::{
     },
     time::Duration,
 };
-use sternpost_inspect::{ClientName, is_within, overlaps, rules, unix_millis};
+use sternpost_inspect::{ClientName, is_within, overlaps, rules};
 use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::sternpostpb::{LimitRule, limit_rule::Kind};
-use sternpost_storage::{ReadHandle, Rights, limits::has_expired};
+use sternpost_storage::{ReadHandle, Rights};
 use tokio::time::{Instant, sleep};
 
 /// An idle client may use this much time's worth of its rate at once.
 const BURST: Duration = Duration::from_secs(1);
-/// How soon a waiting request notices a refund, the end of its rule, or a shutdown.
+/// How soon a waiting request notices a refund, a change of its rule, or a shutdown.
 const RECHECK: Duration = Duration::from_millis(100);
 /// The least time between two warnings about a rule.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -135,8 +135,8 @@ impl Charges {
             let prefix = &rate.rule.prefix;
             let covered = spans.iter().filter(|(key, end)| overlaps(prefix, key, end));
             let operations = covered.count().max(usize::from(prefix.is_empty())) as u64;
-            let suspends = |it: &Arc<Rate>| rules::suspends(&it.rule, &rate.rule) && it.lasts();
-            (operations > 0 && rate.lasts() && !all.iter().any(suspends)).then(|| Charge {
+            let in_force = || rules::in_force(&rate.rule, all.iter(), |it| &it.rule);
+            (operations > 0 && in_force()?.rule == rate.rule).then(|| Charge {
                 rate: rate.clone(),
                 flow: Flow::of(member, actor, spans.first().map_or(&[], |span| span.0)),
                 operations,
@@ -204,14 +204,18 @@ impl Charge {
         };
         AdmissionEvent::RateDelayed.count();
         let _turn = rate.line.enter(flow, 1, self.operations * QUANTUM).await;
-        let is_set = || rate.lasts() && rates.all.read().iter().any(|it| Arc::ptr_eq(it, &rate));
-        while is_set()
-            && let Err(missing) = self.pay()
-        {
-            if member.stopping.is_cancelled() {
-                return Err(ApiError::Stopped);
+        let in_force = || {
+            let all = rates.all.read();
+            let alike = all.iter().filter(|it| it.is_for_gets == rate.is_for_gets);
+            rules::in_force(&rate.rule, alike, |it| &it.rule).cloned()
+        };
+        while let Some(current) = in_force() {
+            self.rate = current;
+            match self.pay() {
+                Ok(()) => break,
+                Err(_) if member.stopping.is_cancelled() => return Err(ApiError::Stopped),
+                Err(missing) => sleep(missing.min(RECHECK)).await,
             }
-            sleep(missing.min(RECHECK)).await;
         }
         Ok(())
     }
@@ -266,10 +270,6 @@ impl Rate {
                 next_warning: Instant::now(),
             }),
         })
-    }
-
-    fn lasts(&self) -> bool {
-        !has_expired(&self.rule, unix_millis() as i64)
     }
 
     fn time_for(&self, amount: u64) -> Duration {
