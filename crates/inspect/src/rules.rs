@@ -84,9 +84,10 @@ pub fn resolve(
     });
     let set: Vec<_> = set.collect::<Result<_, _>>()?;
     // A new permanent rate takes effect at once.
-    let ended = current
-        .iter()
-        .filter(|old| set.iter().any(|new| suspends(old, new)));
+    let ended = current.iter().filter(|old| {
+        set.iter()
+            .any(|new| suspends(old, new) || enforces(new, old))
+    });
     removed.extend(ended.cloned());
     Ok([removed, set])
 }
@@ -94,6 +95,13 @@ pub fn resolve(
 /// Whether `rule` takes the place of `other` until it expires.
 fn suspends(rule: &LimitRule, other: &LimitRule) -> bool {
     is_temporary(rule) && identity(other) == (subject(rule), rule.only_warns, false)
+}
+
+/// Whether `rule` permanently enforces the limit that `warning` has tried out.
+fn enforces(rule: &LimitRule, warning: &LimitRule) -> bool {
+    warning.only_warns
+        && warning.limit == rule.limit
+        && identity(rule) == (subject(warning), false, false)
 }
 
 /// The candidate that now applies in the place of `rule`, which may be `rule` itself.
@@ -211,6 +219,24 @@ mod tests {
                 ..Default::default()
             };
             assert_eq!(resolve(&request, &[], 1), Err(expected));
+        }
+    }
+
+    #[test]
+    fn enforcing_the_limit_of_a_warning_replaces_it() {
+        let current = [LimitRule {
+            only_warns: true,
+            ..rule(Kind::Writes, "", "a", 5)
+        }];
+        for (limit, lifetime_millis, expected) in [(5, 0, (1, 2)), (6, 0, (0, 3)), (5, 9, (0, 3))] {
+            let request = ChangeLimitsRequest {
+                set: vec![rule(Kind::Writes, "", "a", limit)],
+                lifetime_millis,
+                ..Default::default()
+            };
+            let [removed, set] = resolve(&request, &current, 1).unwrap();
+            let level = level_for(&set, &removed, &current);
+            assert_eq!((removed.len(), level), expected);
         }
     }
 
