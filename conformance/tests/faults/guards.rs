@@ -1,7 +1,7 @@
 //! After a disaster, the members protect the data that is left, and the manual's way out works.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan, START_LIMIT};
 use sternpost_conformance::disk::faults::{Fault, Faults};
@@ -125,6 +125,28 @@ async fn a_promoted_standby_raises_the_revision_and_stops_the_old_site() {
     assert_eq!(cluster.wait_equal().await.revision, raised);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_standby_refuses_a_leader_that_it_never_knew() {
+    let plan = Plan::new(Kind::Sternpost, 1).flag("--max-learners=2");
+    let plan = plan.flag("--strict-reconfig-check=false");
+    let mut cluster = plan.without_fsync().start();
+    let standby = cluster.add_standby().await;
+    cluster.kill(standby);
+    let successor = cluster.add_standby().await;
+    let id = cluster.id(successor).await;
+    cluster.promote(successor, id).await;
+    cluster.make_leader(successor).await;
+    cluster.remove(0).await;
+    cluster.kill(successor);
+    cluster.set_environment(standby, promotion());
+    cluster.start(standby);
+    cluster.spawn(successor);
+    put(&cluster, successor, "old").await;
+    wait_logged(&cluster, successor, "was forced without the caller");
+    put(&cluster, standby, "new").await;
+    assert_eq!(keys(&cluster, standby).await, "new");
+}
+
 #[test]
 fn a_restore_policy_waits_beside_backups_from_another_address() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), Addresses::loopback());
@@ -177,6 +199,11 @@ async fn hang_in_shutdown(signals: usize, limit: Duration) {
     }
     wait::until("the exit", limit, || member.has_ended().then_some(()));
     assert!(!member.log_text().contains("closed etcd server"));
+}
+
+fn promotion() -> Vec<(String, PathBuf)> {
+    let names = ["ETCD_FORCE_NEW_CLUSTER", "ETCD_STERNPOST_RAISE_REVISION"];
+    Vec::from(names.map(|name| (name.to_owned(), PathBuf::from("true"))))
 }
 
 fn three() -> Cluster {

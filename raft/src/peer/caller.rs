@@ -18,6 +18,7 @@ const TO: &str = "sternpost-to";
 const PROTOCOL: &str = "sternpost-protocol";
 const LEVEL: &str = "sternpost-feature-level";
 const ORIGIN: &str = "sternpost-origin";
+const FORCED: &str = "sternpost-forced";
 const LOG_END: &str = "sternpost-log-end";
 
 /// The caller and the callee of a call, and the caller's versions.
@@ -73,7 +74,10 @@ impl Caller {
         match self.origin {
             Origin::Unknown => None,
             Origin::Pending { log_end } => metadata.insert(LOG_END, log_end.into()),
-            Origin::Timeline(id) => metadata.insert(ORIGIN, id.into()),
+            Origin::Timeline { id, forced } => {
+                metadata.insert(FORCED, forced.into());
+                metadata.insert(ORIGIN, id.into())
+            }
         };
     }
 
@@ -95,7 +99,10 @@ impl Caller {
             metadata.contains_key(ORIGIN),
             metadata.contains_key(LOG_END),
         ) {
-            (true, _) => Origin::Timeline(field(ORIGIN, 10)?),
+            (true, _) => Origin::Timeline {
+                id: field(ORIGIN, 10)?,
+                forced: field(FORCED, 10).unwrap_or(0),
+            },
             (_, true) => Origin::Pending {
                 log_end: field(LOG_END, 10)?,
             },
@@ -121,7 +128,10 @@ mod tests {
         for origin in [
             Origin::Unknown,
             Origin::Pending { log_end: 2 },
-            Origin::Timeline(u64::MAX),
+            Origin::Timeline {
+                id: u64::MAX,
+                forced: 3,
+            },
         ] {
             let caller = Caller {
                 origin,
