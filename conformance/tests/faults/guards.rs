@@ -147,6 +147,27 @@ async fn a_promoted_standby_refuses_a_leader_that_it_never_knew() {
     assert_eq!(keys(&cluster, standby).await, "new");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_promotion_leaves_the_standby_a_learner() {
+    let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().start();
+    let standby = cluster.add_standby().await;
+    cluster.stop(standby);
+    let data = cluster.member(standby).data_dir();
+    let (file, away) = (
+        data.join("member/state/CURRENT"),
+        data.with_extension("away"),
+    );
+    fs::rename(&file, &away).unwrap();
+    cluster.set_environment(standby, promotion());
+    cluster.spawn(standby);
+    assert!(!cluster.wait_end(standby).0.success());
+    fs::rename(&away, &file).unwrap();
+    cluster.set_environment(standby, Vec::new());
+    cluster.spawn(standby);
+    let status = wait::until_async("its status", START_LIMIT, || cluster.status(standby));
+    assert!(status.await.is_learner);
+}
+
 #[test]
 fn a_restore_policy_waits_beside_backups_from_another_address() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), Addresses::loopback());

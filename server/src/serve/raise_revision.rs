@@ -34,15 +34,14 @@ pub fn if_requested(
             "--sternpost-raise-revision: {} has no data; correct --data-dir, or run `sternpost snapshot restore`",
             config.data_dir.display()
         ),
-        None => {
-            restart::request_recovery(&dir.member, 0).map_err(|error| failed(&error))?;
-            0
-        }
+        None => 0,
     };
     let node = open(&Config {
         force_new_cluster: true,
         ..config.clone()
     })?;
+    // Not before: after a failed attempt, a start without the flags would remove all other members.
+    restart::request_recovery(&dir.member, known).map_err(|error| failed(&error))?;
     super::runtime()?.block_on(apply_log_and_stop(&node));
     let view = node.reads().view();
     let lineage = cluster::forced_timeline(&view, node.identity().cluster_id);
