@@ -168,6 +168,25 @@ async fn a_failed_promotion_leaves_the_standby_a_learner() {
     assert!(status.await.is_learner);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_member_refuses_to_force_a_cluster() {
+    let plan = Plan::new(Kind::Sternpost, 2).flag("--strict-reconfig-check=false");
+    let mut cluster = plan.without_fsync().start();
+    cluster.make_leader(1).await;
+    let id = cluster.id(1).await;
+    wait::until_async("the removal", START_LIMIT, || async {
+        let request = pb::MemberRemoveRequest { id };
+        let answer = cluster.client(1).cluster.member_remove(request).await;
+        (answer.is_ok() || cluster.member(1).has_ended()).then_some(())
+    })
+    .await;
+    assert!(cluster.wait_end(1).0.success());
+    cluster.set_environment(1, promotion());
+    cluster.spawn(1);
+    let (_, last) = cluster.wait_end(1);
+    assert!(last.contains("sternpost snapshot restore"), "{last}");
+}
+
 #[test]
 fn a_restore_policy_waits_beside_backups_from_another_address() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), Addresses::loopback());

@@ -22,7 +22,11 @@ use std::{
     sync::Arc,
 };
 use sternpost_proto::internal;
-use sternpost_storage::{LogMark, StateMachine};
+use sternpost_storage::{LogMark, MemberId, StateMachine};
+
+/// A removal is permanent, so the member would exit as soon as it had changed its data.
+const REMOVED: &str =
+    "this member was removed; to use its data, run `sternpost snapshot restore DATA-DIR`";
 
 /// Makes this member the only member of its cluster. Does nothing if the log has no entries: there
 /// is no cluster yet.
@@ -38,6 +42,11 @@ pub(crate) fn make_sole_member(
     let Some(last) = recovered.last.max(applied) else {
         return Ok(());
     };
+    let member = recovered.identity.member_id;
+    let reads = machine.read_handle();
+    if reads.view().is_removed_member(MemberId(member)) {
+        return Err(failed(io::Error::other(REMOVED)));
+    }
     let stored = machine.membership().map(internal::StoredMembership::decode);
     let stored = stored
         .transpose()
@@ -48,7 +57,7 @@ pub(crate) fn make_sole_member(
     let voted_term = recovered.vote.map_or(0, |vote| vote.leader_id.term);
     let rewrite = Rewrite {
         log: log.clone(),
-        member: recovered.identity.member_id,
+        member,
         next: log.range().end,
         unapplied_from: applied.map_or(0, |applied| applied.index + 1),
         membership: stored.unwrap_or_default(),
@@ -130,7 +139,7 @@ impl Rewrite {
             .map_err(|_| io::Error::other("the log has stopped"))
     }
 
-    /// This member's name and addresses, from the newest membership that contains it.
+    /// This member's name and addresses, from the newest membership. Fails if the log removes it.
     async fn own_node(&mut self) -> io::Result<Node> {
         let mut node = self.membership.membership().get_node(&self.member).cloned();
         let mut index = self.unapplied_from;
@@ -138,7 +147,11 @@ impl Rewrite {
             let entries = self.log.limited_get_log_entries(index, self.next).await?;
             for entry in &entries {
                 if let Some(membership) = entry.payload.get_membership() {
-                    node = membership.get_node(&self.member).cloned().or(node);
+                    let listed = membership.get_node(&self.member);
+                    if node.is_some() && listed.is_none() {
+                        return Err(io::Error::other(REMOVED));
+                    }
+                    node = listed.cloned();
                 }
             }
             let Some(last) = entries.last() else { break };
