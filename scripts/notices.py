@@ -26,6 +26,7 @@ STANDARD = {"Apache-2.0": ROOT / "LICENSE", "MIT": ROOT / "deploy/licenses/MIT.t
 CONSOLE = ROOT / "crates/inspect/console/vendor/LICENSES.txt"
 HEADING = """Sternpost contains Rust's standard library (MIT OR Apache-2.0) and the crates below.
 The unmodified source code of each crate is at https://crates.io/crates/NAME/VERSION.
+It also contains parts of GCC's libstdc++ (GPL-3.0-or-later WITH GCC-exception-3.1).
 """
 
 

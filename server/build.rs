@@ -1,8 +1,11 @@
 //! Generates tonic's traits and servers for the client services. The messages come from the crate
-//! `proto`, and are wrapped in the types of `src/rpc/codec.rs`. Also records the commit.
+//! `proto`, and are wrapped in the types of `src/rpc/codec.rs`. Also records the commit, and
+//! selects the static C++ library.
 
 #[path = "build/commit.rs"]
 mod commit;
+#[path = "build/libstdcxx.rs"]
+mod libstdcxx;
 
 use prost_build::{Config, Service, ServiceGenerator};
 
@@ -46,6 +49,7 @@ impl ServiceGenerator for WrappedMessages {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     commit::export();
+    libstdcxx::link_statically()?;
     for directory in DIRECTORIES {
         println!("cargo:rerun-if-changed={directory}");
     }

@@ -13,6 +13,7 @@ mod error;
 #[cfg(feature = "testing")]
 mod failpoints;
 mod gateway;
+mod glibc;
 mod http;
 mod lease;
 mod listener_service;

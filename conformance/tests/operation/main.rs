@@ -6,6 +6,7 @@ mod compose;
 mod object_stores;
 mod package;
 mod pid1;
+mod portable;
 mod prometheus;
 mod recovery;
 mod service_manager;
