@@ -13,7 +13,9 @@ trap 'rm -rf "$dir"' EXIT
 download() { micromamba create -y -q -p "$dir/env" -c conda-forge "$package" >/dev/null; }
 if download || download; then
   mkdir -p bin
-  mv "$dir/env/bin/$program" bin/
+  # An interrupted copy must not look like an installed program.
+  mv "$dir/env/bin/$program" "bin/$program.new"
+  mv "bin/$program.new" "bin/$program"
 else
   echo "$package could not be downloaded from conda-forge."
 fi

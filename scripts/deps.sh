@@ -1,87 +1,153 @@
 #!/usr/bin/env bash
-# Checks for the programs that a build needs. An argument adds those of another task: `go` (etcd's
-# programs), `test`, `lint`, `clients` (libraries of other languages) or `browser`.
-# As root it installs missing packages with apt; otherwise it prints what to install.
+# Checks for the programs that a task needs: `build` (the default), `go` (etcd's programs), `test`,
+# `lint`, `clients` (libraries of other languages) or `browser`.
+#
+# rustup and Go download the right version of their compiler for this user. As root, apt installs
+# missing packages. For everything else, the script prints the commands to run, and fails.
 set -euo pipefail
+cd "$(dirname "$0")/.."
+readonly task=${1:-build}
+# Packages have Debian's names.
+missing=() optional=() advice=()
 
-missing=()
-command -v cargo >/dev/null || { echo "Rust is missing: install it with rustup or from your distribution, then run this again." >&2; exit 1; }
-command -v c++ >/dev/null || command -v g++ >/dev/null || missing+=(g++)
-command -v make >/dev/null || missing+=(make)
+has() { type -P "$1" >/dev/null; }
 
-if [[ ${1:-} == @(go|test|lint|clients) ]]; then
-  # From 1.21 on, Go downloads the version that a module asks for. Debian 12 has 1.19.
-  if ! [[ $(go version 2>/dev/null) =~ go1\.([0-9]+) ]] || ((BASH_REMATCH[1] < 21)); then
-    echo "Building etcd's programs needs Go 1.21 or later: install it from https://go.dev/dl, then run this again." >&2
-    exit 1
-  fi
-fi
-if [ "${1:-}" = test ]; then
-  for program in curl openssl python3 gzip; do
-    command -v $program >/dev/null || missing+=("$program")
-  done
-  command -v strip >/dev/null || missing+=(binutils)
-fi
-if [ "${1:-}" = lint ]; then
-  command -v shellcheck >/dev/null || missing+=(shellcheck)
-  command -v npm >/dev/null || missing+=(npm)
-  python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-fi
-if [ "${1:-}" = clients ]; then
-  command -v java >/dev/null || missing+=(default-jdk-headless)
-  compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
-  command -v mvn >/dev/null || missing+=(maven)
-  command -v npm >/dev/null || missing+=(npm)
-  command -v protoc >/dev/null || missing+=(protobuf-compiler)
-  python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-fi
-if [ "${1:-}" = browser ]; then
-  command -v npm >/dev/null || missing+=(npm)
-  command -v chromium >/dev/null || missing+=(chromium)
-  PATH=$PATH:/usr/sbin command -v nginx >/dev/null || missing+=(nginx)
-fi
+# need PROGRAM [PACKAGE]
+need() { has "$1" || missing+=("${2:-$1}"); }
+
+any_exists() {
+    local path
+    for path; do [ ! -e "$path" ] || return 0; done
+    return 1
+}
+
+has_rust() {
+    has cargo && [[ $(rustc --version 2>/dev/null) =~ ^rustc\ 1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= $1))
+}
+
+check_rust() {
+    local minor
+    minor=$(sed -n 's/^rust-version = "1\.\([0-9]*\).*/\1/p' Cargo.toml)
+    RUSTUP_AUTO_INSTALL=0 has_rust "$minor" && return
+    has rustup && rustup toolchain install --no-self-update && has_rust "$minor" && return
+    need curl
+    advice+=("Rust 1.$minor or later is missing. Install it for this user:"
+        "  curl -sSf https://sh.rustup.rs | sh -s -- -y && . ~/.cargo/env")
+}
+
+check_go() {
+    local version arch
+    # From 1.21 on, Go downloads the version that a module needs, unless GOTOOLCHAIN is `local`.
+    has go && go -C conformance/reference list -m go >/dev/null && return
+    version=$(sed -n 's/^go //p' conformance/reference/go.mod)
+    arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+    need curl
+    advice+=("Go $version or later is missing, which builds etcd's programs. Install it for this user:"
+        "  mkdir -p ~/sdk/go$version && curl -fL https://go.dev/dl/go$version.linux-$arch.tar.gz | tar -xz --strip-components=1 -C ~/sdk/go$version"
+        "  export PATH=~/sdk/go$version/bin:\$PATH")
+}
 
 # bindgen loads libclang at build time, and needs clang's headers as well.
-libclang_found() {
-  [ -n "${LIBCLANG_PATH:-}" ] && return 0
-  compgen -G '/usr/lib/llvm-*/lib/libclang.so*' >/dev/null && return 0
-  compgen -G '/usr/lib/*/libclang.so*' >/dev/null && return 0
-  compgen -G '/usr/lib/*/libclang-[0-9]*.so*' >/dev/null && return 0
-  compgen -G '/usr/lib64/libclang.so*' >/dev/null && return 0
-  return 1
-}
-libclang_found || missing+=(libclang-dev)
-
-may_install() {
-  command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]
+has_libclang() {
+    [ -z "${LIBCLANG_PATH:-}" ] || return 0
+    any_exists /usr/{lib,lib64,lib/*,lib/llvm-*/lib}/libclang{,-[0-9]*}.so* &&
+        any_exists /usr/{lib,lib64,lib/llvm-*/lib}/clang/*/include/stddef.h
 }
 
-# Update the package lists only once.
+check_compilers() {
+    check_rust
+    need make
+    need c++ g++
+    # shellcheck disable=SC2086 # CXX may have several words, as in `ccache g++`
+    if has c++ && ! ${CXX:-c++} -std=c++20 -fsyntax-only -x c++ - <<<'enum class A { a }; using enum A;' 2>/dev/null; then
+        advice+=("${CXX:-c++} can't compile C++20, which RocksDB needs. Install GCC 11, Clang 13 or later, and name it in CXX.")
+    fi
+    has_libclang || missing+=(libclang-dev)
+    # Without clang the first build takes two minutes longer.
+    has clang++ || optional+=(clang)
+}
+
+need_venv() { python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv); }
+
+# Updates the package lists only once.
 install() {
-  [ -n "${updated:-}" ] || apt-get update -qq
-  updated=yes
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" >/dev/null
+    [ -n "${updated:-}" ] || apt-get update -qq
+    updated=yes
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" >/dev/null
 }
 
-optional=()
-# Without clang the first build takes two minutes longer.
-command -v clang++ >/dev/null || optional+=(clang)
-# Without these, some tests are skipped.
-if [ "${1:-}" = test ]; then
-  command -v valgrind >/dev/null || optional+=(valgrind)
-  command -v mkfs.ext4 >/dev/null || optional+=(e2fsprogs)
-  command -v mkfs.btrfs >/dev/null || optional+=(btrfs-progs)
-fi
-if [ ${#optional[@]} -gt 0 ] && may_install; then
-  install --no-install-recommends "${optional[@]}" 2>/dev/null ||
-    echo "continuing without ${optional[*]}: the installation failed"
-fi
+# install_command PACKAGE...: prints the command for this distribution, with its names of the packages.
+install_command() {
+    local sudo='sudo ' command package
+    local -A names=()
+    [ "$(id -u)" != 0 ] || sudo=
+    if has apt-get; then
+        command="${sudo}apt-get update && ${sudo}apt-get install"
+    elif has dnf; then
+        command="${sudo}dnf install"
+        names=([g++]=gcc-c++ [libclang-dev]=clang-devel [procps]=util-linux [python3-venv]=python3
+            [shellcheck]=ShellCheck [default-jdk-headless]=java-devel [postgresql]=postgresql-server)
+    elif has zypper; then
+        command="${sudo}zypper install"
+        names=([g++]=gcc-c++ [libclang-dev]=clang-devel [procps]=util-linux [python3-venv]=python3
+            [shellcheck]=ShellCheck [default-jdk-headless]=java-devel [postgresql]=postgresql-server
+            [protobuf-compiler]=protobuf-devel)
+    elif has pacman; then
+        command="${sudo}pacman -S --needed"
+        names=([g++]=gcc [libclang-dev]=clang [procps]=util-linux [python3]=python [python3-venv]=python
+            [default-jdk-headless]=jdk-openjdk [protobuf-compiler]=protobuf)
+    else
+        command="their names in Debian are:"
+    fi
+    for package; do echo "${names[$package]:-$package}"; done | LC_ALL=C sort -u | xargs echo "$command"
+}
 
-[ ${#missing[@]} -eq 0 ] && exit 0
-if may_install; then
-  echo "installing: ${missing[*]}"
-  install "${missing[@]}"
-  exit 0
+[ "$task" = go ] || check_compilers
+case $task in
+build) ;;
+go) check_go ;;
+test)
+    check_go
+    for program in curl git gzip openssl python3; do need $program; done
+    need strip binutils
+    need kill procps
+    # Without these, some tests are skipped.
+    has valgrind || optional+=(valgrind)
+    has mkfs.ext4 || optional+=(e2fsprogs)
+    has mkfs.btrfs || optional+=(btrfs-progs)
+    ;;
+lint)
+    check_go
+    need shellcheck
+    need npm
+    need_venv
+    ;;
+clients)
+    check_go
+    need java default-jdk-headless
+    any_exists /usr/lib/postgresql/*/bin/initdb || missing+=(postgresql)
+    need mvn maven
+    need npm
+    need protoc protobuf-compiler
+    need_venv
+    ;;
+browser) for program in npm chromium nginx; do PATH=$PATH:/usr/sbin need $program; done ;;
+*) echo "usage: scripts/deps.sh [build|go|test|lint|clients|browser]" >&2 && exit 2 ;;
+esac
+
+if [ ${#advice[@]} = 0 ] && has apt-get && [ "$(id -u)" = 0 ]; then
+    if [ ${#optional[@]} -gt 0 ]; then
+        install --no-install-recommends "${optional[@]}" 2>/dev/null ||
+            echo "continuing without ${optional[*]}: the installation failed"
+    fi
+    if [ ${#missing[@]} -gt 0 ]; then
+        echo "installing: ${missing[*]}"
+        install "${missing[@]}"
+    fi
+elif [ ${#missing[@]} -gt 0 ]; then
+    advice=("Packages are missing. Install them:" "  $(install_command "${missing[@]}")" "${advice[@]}")
 fi
-echo "These packages are missing: ${missing[*]}. Install them (Debian and Ubuntu: sudo apt-get install ${missing[*]}), then run this again." >&2
-exit 1
+if [ ${#advice[@]} -gt 0 ]; then
+    printf '%s\n' "${advice[@]}" "Then run this again." >&2
+    exit 1
+fi

@@ -114,13 +114,14 @@ compile_jemalloc() {
 
 compile() {
     local work=$libraries.new jemalloc_job rocksdb_job
-    rm -rf "$work" && mkdir -p "$work"
+    rm -rf "$work" "$libraries" && mkdir -p "$work"
     echo "compiling RocksDB and jemalloc, once for this machine: two to four minutes on two cores"
-    compile_jemalloc &
+    # By default, background jobs ignore Ctrl-C.
+    (trap - INT && compile_jemalloc) &
     jemalloc_job=$!
-    compile_rocksdb &
+    (trap - INT && compile_rocksdb) &
     rocksdb_job=$!
-    until timeout 30 tail --pid="$rocksdb_job" -f /dev/null; do echo "  compiling for $SECONDS s"; done
+    until timeout --foreground 30 tail --pid="$rocksdb_job" -f /dev/null; do echo "  compiling for $SECONDS s"; done
     wait "$rocksdb_job" && wait "$jemalloc_job" || return 1
     rm -rf "$work"/*.o "$work"/*.cc "$work/jemalloc"
     mv "$work" "$libraries"
@@ -129,7 +130,7 @@ compile() {
 # Copies the library, and adds the parts that are left out. They never run, so they aren't optimised.
 add_unused_parts() {
     local work=$libraries-whole.new
-    rm -rf "$work" && mkdir -p "$work"
+    rm -rf "$work" "$libraries-whole" && mkdir -p "$work"
     echo "compiling the unused parts of RocksDB, once for this machine"
     grep -E "^($LEFT_OUT)\.cc$" "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' >"$work/unused.cc"
     flags+=("-I$rocksdb/rocksdb/include" "-I$rocksdb/rocksdb" "-I$(sources lz4-sys)/liblz4/lib" "-I$(sources zstd-sys)/zstd/lib")
@@ -149,9 +150,13 @@ recipe() {
 }
 
 libraries=$STERNPOST_LIBRARIES/$arch-$(recipe | cksum | cut -d' ' -f1)
-[ -d "$libraries" ] || compile >&2 || ordinary_way "the fast build failed, see above"
+# The compilers inherit the lock, so those of a killed run can't write into the next run's files.
+mkdir -p "$STERNPOST_LIBRARIES"
+exec 9<"$STERNPOST_LIBRARIES"
+flock --nonblock 9 || { echo "waiting for another build of RocksDB and jemalloc" >&2 && flock 9; }
+[[ -s $libraries/librocksdb.a && -s $libraries/libjemalloc.a ]] || compile >&2 || ordinary_way "the fast build failed, see above"
 if [ -n "${WHOLE:-}" ]; then
-    [ -d "$libraries-whole" ] || add_unused_parts >&2
+    [ -s "$libraries-whole/librocksdb.a" ] || add_unused_parts >&2
     libraries+=-whole
 fi
 if [ -n "${CROSS_ARCH:-}${WHOLE:-}" ]; then
@@ -159,4 +164,6 @@ if [ -n "${CROSS_ARCH:-}${WHOLE:-}" ]; then
     exit 0
 fi
 wanted=$(printf '# Written by scripts/libraries.sh.\n[env]\nROCKSDB_LIB_DIR = "%s"\nROCKSDB_STATIC = "1"\nJEMALLOC_OVERRIDE = "%s"' "$libraries" "$libraries/libjemalloc.a")
-[ "$(cat "$SETTINGS" 2>/dev/null)" = "$wanted" ] || echo "$wanted" >"$SETTINGS"
+[ "$(cat "$libraries/cargo.toml" 2>/dev/null)" = "$wanted" ] || echo "$wanted" >"$libraries/cargo.toml"
+# A link, so that the settings disappear with the libraries when the cache is cleared.
+[ "$SETTINGS" -ef "$libraries/cargo.toml" ] || ln -sf "$libraries/cargo.toml" "$SETTINGS"

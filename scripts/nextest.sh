@@ -13,6 +13,12 @@ command -v cargo-nextest >/dev/null ||
 # Most tests wait for clocks, disks and elections. With more than 16, the disk is the limit.
 threads=$(($(nproc) * 2 + 1))
 export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((threads < 16 ? threads : 16))}
+# The tests need a disk for their data, and Debian 13 and Fedora keep /tmp in memory.
+if [[ -z ${TMPDIR:-} && $(stat --file-system --format=%T /tmp) == tmpfs ]]; then
+    export TMPDIR=/var/tmp
+fi
+# A login shell allows only 1024 open files.
+ulimit -Sn hard
 STERNPOST_SKIP_LIST=$(mktemp)
 export STERNPOST_SKIP_LIST
 trap 'rm -f "$STERNPOST_SKIP_LIST"' EXIT

@@ -1,19 +1,40 @@
 #!/usr/bin/env bash
-# Installs Prometheus and promtool for the tests. They are extracted from Debian's package, because
-# installing the package would start a service. Without that package, the tests skip them.
+# Installs Prometheus and promtool for the tests. They are extracted from Debian's packages, which
+# needs no root and starts no service. Without these packages, the tests skip them.
 set -euo pipefail
 cd "$(dirname "$0")/../conformance/reference"
 
-[ -x bin/prometheus ] && exit 0
-command -v prometheus >/dev/null && command -v promtool >/dev/null && exit 0
-command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || exit 0
+has() { PATH=bin:$PATH command -v "$1" >/dev/null; }
+has prometheus && has promtool && exit 0
+has apt-get && has dpkg-deb || exit 0
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-download() { (cd "$dir" && apt-get download -qq prometheus) >/dev/null 2>&1; }
-if download || { [ "$(id -u)" = 0 ] && apt-get update -qq >/dev/null 2>&1 && download; }; then
-  dpkg-deb -x "$dir"/prometheus_*.deb "$dir"
-  mkdir -p bin
-  mv "$dir"/usr/bin/prometheus "$dir"/usr/bin/promtool bin/
-else
-  echo "Prometheus could not be downloaded: its rules and queries will not be tested."
+options=(-qq)
+
+extract() {
+    (cd "$dir" && apt-get "${options[@]}" download "$1") && dpkg-deb -x "$dir/$1"_*.deb "$dir"
+}
+
+# From Debian 13 on, promtool has its own package.
+download() {
+    extract prometheus && { [ -x "$dir/usr/bin/promtool" ] || extract promtool; }
+}
+
+# The system's lists may be empty or outdated, and only root can update them.
+use_own_lists() {
+    mkdir -p "$dir/lists/partial"
+    options+=(-o "Dir::State::Lists=$dir/lists" -o "Dir::Cache=$dir")
+    # One unreachable source is an error, but the others may have the packages.
+    apt-get "${options[@]}" update || true
+}
+
+if ! { download || { use_own_lists && download; }; } >"$dir/log" 2>&1; then
+    echo "Prometheus could not be downloaded, so its rules and queries will not be tested: $(tail -n 1 "$dir/log")"
+    exit 0
 fi
+mkdir -p bin
+for program in promtool prometheus; do
+    # An interrupted copy must not look like an installed program.
+    mv "$dir/usr/bin/$program" "bin/$program.new"
+    mv "bin/$program.new" "bin/$program"
+done

@@ -5,8 +5,8 @@ cd "$(dirname "$0")/.."
 
 # Not in the parallel part, because only one package manager can run at a time.
 scripts/deps.sh test
-# In parallel, because the last crates use only one core.
-make reference &
+# In parallel, because the last crates use only one core. By default, the job would ignore Ctrl-C.
+(trap - INT && make reference) &
 make build
 wait $!
 # Otherwise the servers' first writes wait for the files of the build.

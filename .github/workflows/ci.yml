@@ -25,6 +25,24 @@ jobs:
       # The fault tests need root for mounts and network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run
 
+  # The README's commands on a current distribution, without root and micromamba.
+  ordinary-user:
+    runs-on: ubuntu-24.04
+    container: { image: "debian:13", options: --init }
+    timeout-minutes: 90
+    steps:
+      - run: |
+          apt-get update
+          apt-get install -y curl g++ git golang-go libclang-dev make procps python3 rustup
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: |
+          useradd --create-home user
+          chown -R user: .
+          runuser -u user -- make smoke test
+
   arm64:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 45

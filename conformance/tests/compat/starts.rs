@@ -159,7 +159,7 @@ fn data_of_another_owner_is_used_as_it_is() {
     };
     assert!(!warns(&[]));
     if !change("chown", "nobody") {
-        return Network::missing("only root can change the owner of the data");
+        return sternpost_conformance::skip("only root can change the owner of the data");
     }
     assert!(change("chmod", "u=rwX,g=rwX,o="));
     // Drop CAP_FOWNER, with which root could change the mode of files that it doesn't own.

@@ -1,5 +1,6 @@
 //! Checks of the repository itself. They start no server.
 
 mod planted;
+mod setup;
 mod skips;
 mod tidy;
