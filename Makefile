@@ -4,11 +4,12 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sternpost
 # All clones share one target directory, and all target directories share the compiled RocksDB.
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 export STERNPOST_LIBRARIES ?= $(CACHE)/libraries
-# Features for tests, such as failpoints. All targets except `make release` use them, so that each
-# crate is built only once.
+# Features for tests, such as failpoints. All development builds use them, so that each crate
+# is built only once.
 export TESTING := --features sternpost-server/testing
 BIN := $(CARGO_TARGET_DIR)/debug/sternpost
-RELEASE := $(CARGO_TARGET_DIR)/release/sternpost
+OPTIMISED := $(CARGO_TARGET_DIR)/release/sternpost
+RELEASE := $(CARGO_TARGET_DIR)/dist/sternpost
 SHIPPED := $(CARGO_TARGET_DIR)/shipped
 REFERENCE := conformance/reference
 TOOLS := PATH="$(CURDIR)/$(REFERENCE)/bin:$$PATH"
@@ -20,12 +21,14 @@ TESTS ?=
 SEED ?= 1
 
 .PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
-.PHONY: chart smoke shipped arm64 deny advisories workflows
+.PHONY: chart smoke shipped arm64 deny advisories workflows etcdctl optimised measure platforms
 
 help:
 	@echo 'make run          build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)'
 	@echo 'make cluster      build, then start the members of docker-compose.yml on 127.0.0.1 with data in ./$(CLUSTER)'
 	@echo 'make test         build, and run the tests (TESTS=watchers:: selects by name)'
+	@echo 'make etcdctl      build the original etcdctl in $(REFERENCE)/bin'
+	@echo 'make optimised    build an optimised server on all cores, as cargo install does: $(OPTIMISED)'
 	@echo 'make release      build the release binary, optimised by a profile (PGO=0 is quicker): $(RELEASE)'
 	@echo 'make dist         pack the release binary for Linux, with a checksum'
 	@echo 'make deb          make a Debian package that replaces etcd-server'
@@ -33,6 +36,7 @@ help:
 	@echo 'make chart        pack the Helm chart, with the version and image tag of this commit'
 	@echo 'make smoke        run the commands of the README against the development build'
 	@echo 'make shipped      pack the release binary, and run these commands against the packed one'
+	@echo 'make platforms    test on real systemd, Docker and Kubernetes, as root (PARTS=chart selects; BINARY=FILE compiles no Rust)'
 	@echo 'make arm64        cross-compile for arm64, and test it under qemu-user'
 	@echo 'make deny         check the licences and sources of the dependencies'
 	@echo 'make advisories   check the dependencies for known vulnerabilities (needs the internet)'
@@ -46,9 +50,10 @@ help:
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
 	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'
 	@echo 'make bench        compare the performance with etcd and update docs/reference/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
+	@echo 'make measure      run the same benchmarks on the server of make optimised, and only print the results'
 	@echo 'make instructions update bench/instructions.tsv, the expected CPU instructions of six kinds of requests'
 	@echo 'make reference    build etcd and its tools, which the tests compare with'
-	@echo 'make deps         check for a C++ compiler and libclang, and install them if possible'
+	@echo 'make deps         check for Rust, a C++ compiler and libclang, and compile RocksDB'
 
 deps:
 	@scripts/deps.sh
@@ -67,6 +72,9 @@ run: deps
 	$(serve)
 	exec $(BIN) --data-dir $(DATA) $(FLAGS)
 
+optimised: deps
+	$(huge_pages) cargo build --locked --release -p sternpost-server
+
 release: deps
 	scripts/release.sh
 
@@ -84,7 +92,7 @@ chart:
 	@scripts/conda.sh kubernetes-helm=4.2 helm
 	$(TOOLS) helm package deploy/chart --version "$$(scripts/version.sh)" --app-version "$$(scripts/version.sh image)"
 
-smoke: reference
+smoke: etcdctl deps
 	$(serve)
 	scripts/smoke.sh $(BIN)
 
@@ -92,7 +100,11 @@ shipped: reference release
 	scripts/shipped.sh $(RELEASE) $(SHIPPED)
 	scripts/smoke.sh $(SHIPPED)/bin/sternpost
 
-arm64: reference
+platforms: $(if $(BINARY),,deps)
+	$(if $(BINARY),,$(serve))
+	conformance/platforms/run $(or $(BINARY),$(BIN)) $(PARTS)
+
+arm64: etcdctl deps
 	$(serve)
 	scripts/arm64.sh $(BIN)
 
@@ -110,14 +122,18 @@ cluster: deps
 	$(serve)
 	cargo run --locked -q -p sternpost-conformance --bin local-cluster -- docker-compose.yml $(CLUSTER)
 
-reference: deps
+etcdctl:
+	@scripts/deps.sh go
+	cd $(REFERENCE) && go build -o bin/ go.etcd.io/etcd/etcdctl/v3
+
+reference:
 	@scripts/deps.sh test
 	@scripts/prometheus.sh
 	@scripts/conda.sh seaweedfs=4.18 weed
 	@scripts/conda.sh kubernetes-helm=4.2 helm
 	cd $(REFERENCE) && go build -o bin/ tool
 
-test: deps
+test:
 	scripts/test.sh $(TESTS)
 
 lint: deps
@@ -138,7 +154,7 @@ fix:
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
 	cargo fmt --all
 
-browser: reference
+browser: reference deps
 	$(serve)
 	scripts/deps.sh browser
 	cd conformance/clients/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
@@ -161,7 +177,11 @@ fuzz: deps
 # The benchmark contains the null server, which is a floor only if it is optimised like the real one.
 bench: release reference
 	scripts/kubernetes.sh
-	STERNPOST_BIN=$(RELEASE) cargo run --locked --release -p sternpost-bench -- --out docs/reference/benchmarks.md $(BENCH)
+	STERNPOST_BIN=$(RELEASE) cargo run --locked --profile dist -p sternpost-bench -- --out docs/reference/benchmarks.md $(BENCH)
+
+measure: reference optimised
+	scripts/kubernetes.sh
+	STERNPOST_BIN=$(OPTIMISED) cargo run --locked --release -p sternpost-bench -- $(BENCH)
 
 instructions: build release
 	for build in $(BIN) $(RELEASE); do \

@@ -11,7 +11,7 @@ host=$(rustc --print host-tuple)
 work=$CARGO_TARGET_DIR/pgo
 profile=$work/sternpost.profdata
 # With an explicit target, the flags don't apply to build scripts, so both builds share them.
-built=$CARGO_TARGET_DIR/$host/release/sternpost
+built=$CARGO_TARGET_DIR/$host/dist/sternpost
 # Unlike the build script, this marks uncommitted changes.
 STERNPOST_GIT_SHA=$(scripts/version.sh commit)
 export STERNPOST_GIT_SHA
@@ -38,7 +38,7 @@ find_profdata() {
 # The further flags apply to the last crate only.
 server() {
     # Huge pages make rustc faster.
-    MALLOC_CONF=thp:always cargo rustc --locked --release -p sternpost-server --bin sternpost \
+    MALLOC_CONF=thp:always cargo rustc --locked --profile dist -p sternpost-server --bin sternpost \
         --target "$host" --config "target.$host.rustflags=[$1]" -- "${@:2}"
 }
 
@@ -70,12 +70,12 @@ record_profile() {
 
 mkdir -p "$work"
 if [ "${PGO:-}" = 0 ]; then
-    exec cargo build --locked --release -p sternpost-server
+    exec cargo build --locked --profile dist -p sternpost-server
 fi
 [ -z "${RUSTFLAGS+set}" ] || fail "RUSTFLAGS would replace the flags for the profile: unset it, or build with PGO=0"
 [[ ${PGO:-} == reuse && -f $profile ]] || record_profile
 echo "building the optimised server"
 server "'-Cprofile-use=$profile'"
 # Replaces the file instead of writing to it: it is a link to cargo's plain build.
-install -D "$built" "$CARGO_TARGET_DIR/release/sternpost"
-echo "built $CARGO_TARGET_DIR/release/sternpost"
+install -D "$built" "$CARGO_TARGET_DIR/dist/sternpost"
+echo "built $CARGO_TARGET_DIR/dist/sternpost"

@@ -302,9 +302,10 @@ fn path() -> PathBuf {
 /// The build under test (`debug` or `release`), derived from the directory of the binary.
 fn build() -> String {
     let binary = binaries::sternpost();
+    let optimised = ["dist", "release", "shipped/bin"];
     let is_release = binary
         .parent()
-        .is_some_and(|dir| dir.ends_with("release") || dir.ends_with("shipped/bin"));
+        .is_some_and(|dir| optimised.iter().any(|name| dir.ends_with(name)));
     if is_release { "release" } else { "debug" }.to_owned()
 }
 
