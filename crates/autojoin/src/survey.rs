@@ -6,7 +6,7 @@ use std::{
 };
 use sternpost_proto::internal::PeerStatus;
 
-/// The time limit for a DNS lookup, and for a response.
+/// How long a survey waits for a DNS lookup, and for a response.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between surveys while the membership is changing.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(250);

@@ -23,11 +23,8 @@ use sternpost_proto::internal::{
     ExchangeRequest, ExchangeResponse, PeerStatus, join_client::JoinClient,
 };
 use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
-use sternpost_tls::TlsDialer;
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::timeout,
-};
+use sternpost_tls::{Resolver, TlsDialer};
+use tokio::{net::TcpStream, time::timeout};
 use tonic::transport::Channel;
 
 /// A connection is closed after this long without any sign of life.
@@ -40,6 +37,7 @@ type Target = (Url, SocketAddr);
 pub struct Surveyor {
     join: Vec<Url>,
     tls: Arc<TlsDialer>,
+    resolver: Resolver,
     clients: Mutex<BTreeMap<Target, JoinClient<Channel>>>,
     /// The URLs learned from the last round's responses.
     learned: Mutex<BTreeSet<String>>,
@@ -50,6 +48,7 @@ impl Surveyor {
         Self {
             join,
             tls,
+            resolver: Resolver::default(),
             clients: Mutex::default(),
             learned: Mutex::default(),
         }
@@ -152,12 +151,11 @@ impl Surveyor {
         url: &Url,
         request: &ExchangeRequest,
     ) -> Vec<Result<(SocketAddr, ExchangeResponse), String>> {
-        let addresses: Vec<SocketAddr> =
-            match timeout(RESPONSE_TIMEOUT, lookup_host(url.authority.clone())).await {
-                Ok(Ok(addresses)) => addresses.take(URLS_MAX).collect(),
-                Ok(Err(error)) => return vec![Err(error.to_string())],
-                Err(_) => return vec![Err("the DNS lookup timed out".to_owned())],
-            };
+        let mut addresses = match self.resolver.latest(&url.authority, RESPONSE_TIMEOUT).await {
+            Ok(addresses) => addresses,
+            Err(error) => return vec![Err(error)],
+        };
+        addresses.truncate(URLS_MAX);
         let results = join_all(
             addresses
                 .iter()

@@ -15,6 +15,7 @@
 //!   `names` and `address` compare its names. `dns` looks up records, also for discovery.
 //! - Handshakes: `incoming` and `outgoing` perform them on the threads that `thread` provides.
 //!   `movable` then moves the socket to the thread that uses it. `dial` opens TCP connections.
+//!   `resolver` looks up the addresses of members in the background.
 //! - Server names: `sni` makes rustls accept names that etcd accepts but rustls would reject.
 
 mod address;
@@ -34,6 +35,7 @@ mod names;
 mod outgoing;
 mod reloadable;
 mod reloader;
+mod resolver;
 mod revoked;
 mod self_signed;
 mod settings;
@@ -57,4 +59,5 @@ pub use fetch::fetch;
 pub use incoming::TlsAcceptor;
 pub use movable::{MovableSocket, Socket};
 pub use outgoing::{ClientFiles, HandshakeError, TlsDialer};
+pub use resolver::Resolver;
 pub use setup::Tls;

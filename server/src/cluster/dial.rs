@@ -1,7 +1,6 @@
 //! Connections to other members, over TCP or Unix sockets, with or without TLS. The transferred
 //! bytes are counted for the metrics.
 
-use super::names::Names;
 use futures_util::future::{BoxFuture, select_ok};
 use socket2::SockRef;
 use std::{
@@ -16,7 +15,7 @@ use sternpost_autojoin::PeerRoutes;
 use sternpost_config::Url;
 use sternpost_metrics::{Metrics, PeerBytes, RemoteEnd, Traffic};
 use sternpost_raft::peer::{Connection, Dial, Dialled};
-use sternpost_tls::TlsDialer;
+use sternpost_tls::{Resolver, TlsDialer};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpStream, UnixStream},
@@ -42,7 +41,7 @@ pub fn dial(
         traffic: metrics.traffic.clone(),
         tls,
         routes,
-        names: Names::default(),
+        resolver: Resolver::default(),
     })
 }
 
@@ -51,7 +50,7 @@ struct CountedDial {
     traffic: Arc<Traffic>,
     routes: Option<Arc<PeerRoutes>>,
     tls: Arc<TlsDialer>,
-    names: Names,
+    resolver: Resolver,
 }
 
 impl Dial for CountedDial {
@@ -64,7 +63,7 @@ impl Dial for CountedDial {
             return Vec::new();
         };
         match Url::parse(target.as_deref().unwrap_or(url)) {
-            Ok(parsed) if !parsed.scheme.is_file() => self.names.known(&parsed.authority),
+            Ok(parsed) if !parsed.scheme.is_file() => self.resolver.known(&parsed.authority),
             _ => Vec::new(),
         }
     }
@@ -117,7 +116,7 @@ impl CountedDial {
     async fn dial_host(&self, url: &Url, address: Option<SocketAddr>) -> io::Result<Dialled> {
         let addresses = match address {
             Some(address) => vec![address],
-            None => self.names.resolve(&url.authority).await?,
+            None => self.resolver.resolve(&url.authority).await?,
         };
         let dials = (0..).zip(addresses).map(|(nth, address)| {
             Box::pin(async move {
@@ -242,7 +241,7 @@ mod tests {
     fn dial() -> CountedDial {
         CountedDial {
             routes: None,
-            names: Names::default(),
+            resolver: Resolver::default(),
             traffic: Arc::default(),
             tls: Arc::new(TlsDialer::of_client(ClientFiles::default()).unwrap()),
         }

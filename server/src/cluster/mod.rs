@@ -2,7 +2,7 @@
 //! probes, membership changes, the cluster version and corruption checks.
 //!
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
-//!   `names` resolves their names, and `announce` tells them this member's address.
+//!   `announce` tells them this member's address.
 //! - `probe` checks periodically which members answer. `consistency` compares their data.
 //!   `takeover_check` has it compare the data that came from etcd. `lag` times their delay.
 //! - `change` implements membership changes, and `promote` promotes learners automatically.
@@ -24,7 +24,6 @@ mod follow;
 mod lag;
 mod leader;
 mod mixed;
-mod names;
 mod probe;
 mod promote;
 mod publish;

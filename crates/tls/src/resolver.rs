@@ -20,7 +20,7 @@ const FRESH_WAIT: Duration = Duration::from_millis(50);
 const NAMES_MAX: usize = 256;
 
 /// The addresses of each `host:port` that has been dialled.
-pub struct Names {
+pub struct Resolver {
     lookup: fn(&str) -> io::Result<Vec<SocketAddr>>,
     known: Mutex<BTreeMap<String, watch::Sender<Resolved>>>,
 }
@@ -29,12 +29,13 @@ pub struct Names {
 struct Resolved {
     /// The result of the last successful lookup.
     addresses: Vec<SocketAddr>,
+    /// Empty unless the last finished lookup has failed.
     error: String,
     is_running: bool,
     ended: Option<Instant>,
 }
 
-impl Default for Names {
+impl Default for Resolver {
     fn default() -> Self {
         Self {
             lookup: |authority| Ok(authority.to_socket_addrs()?.collect()),
@@ -43,7 +44,7 @@ impl Default for Names {
     }
 }
 
-impl Names {
+impl Resolver {
     /// The addresses that are known now.
     pub fn known(&self, authority: &str) -> Vec<SocketAddr> {
         match authority.parse() {
@@ -64,6 +65,22 @@ impl Names {
         match found.addresses.is_empty() {
             true => Err(io::Error::other(format!("{authority}: {}", found.error))),
             false => Ok(found.addresses.clone()),
+        }
+    }
+
+    /// The result of a lookup, or of the previous one if it takes longer than `wait`. Unlike
+    /// [`Self::resolve`], this fails for a name that has ceased to exist.
+    pub async fn latest(&self, authority: &str, wait: Duration) -> Result<Vec<SocketAddr>, String> {
+        if let Ok(address) = authority.parse() {
+            return Ok(vec![address]);
+        }
+        let mut name = self.refresh(authority);
+        drop(tokio::time::timeout(wait, name.wait_for(|it| !it.is_running)).await);
+        let found = name.borrow();
+        match found.ended {
+            None => Err("the DNS lookup timed out".to_owned()),
+            Some(_) if found.error.is_empty() => Ok(found.addresses.clone()),
+            Some(_) => Err(found.error.clone()),
         }
     }
 
@@ -93,7 +110,7 @@ fn finish(name: &watch::Sender<Resolved>, found: io::Result<Vec<SocketAddr>>) {
     name.send_modify(|it| {
         (it.is_running, it.ended) = (false, Some(Instant::now()));
         match found {
-            Ok(addresses) => it.addresses = addresses,
+            Ok(addresses) => (it.addresses, it.error) = (addresses, String::new()),
             Err(error) => it.error = error.to_string(),
         }
     });
@@ -107,7 +124,7 @@ mod tests {
     #[tokio::test]
     async fn the_last_answer_outlasts_lookups_that_fail_and_hang() {
         static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
-        let names = Names {
+        let resolver = Resolver {
             lookup: |_| match LOOKUPS.fetch_add(1, SeqCst) {
                 0 => Ok(vec![([127, 0, 0, 1], 7).into()]),
                 1 => Err(io::ErrorKind::NotFound.into()),
@@ -115,13 +132,37 @@ mod tests {
                     std::thread::park();
                 },
             },
-            ..Names::default()
+            ..Resolver::default()
         };
         let mut while_hanging = 0;
         while while_hanging < 5 {
-            assert_eq!(names.resolve("member:7").await.unwrap()[0].port(), 7);
+            assert_eq!(resolver.resolve("member:7").await.unwrap()[0].port(), 7);
             while_hanging += usize::from(LOOKUPS.load(SeqCst) > 2);
         }
         assert_eq!(LOOKUPS.load(SeqCst), 3);
+    }
+
+    #[tokio::test]
+    async fn a_late_result_reaches_the_next_caller() {
+        static RESULT: Mutex<Option<io::Result<Vec<SocketAddr>>>> = Mutex::new(None);
+        let resolver = Resolver {
+            lookup: |_| loop {
+                if let Some(result) = RESULT.lock().take() {
+                    return result;
+                }
+                std::thread::park_timeout(Duration::from_millis(1));
+            },
+            ..Resolver::default()
+        };
+        let latest = || resolver.latest("member:7", Duration::ZERO);
+        assert!(latest().await.unwrap_err().contains("timed out"));
+        let found = Ok(vec![SocketAddr::from(([127, 0, 0, 1], 7))]);
+        for result in [found.clone(), Err("no such name".to_owned()), found] {
+            *RESULT.lock() = Some(result.clone().map_err(io::Error::other));
+            let begun = Instant::now();
+            while latest().await != result {
+                assert!(begun.elapsed() < Duration::from_secs(60), "{result:?}");
+            }
+        }
     }
 }
