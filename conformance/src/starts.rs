@@ -175,7 +175,7 @@ fn watch(child: &mut Child, notified: &UnixDatagram) -> Outcome {
     let deadline = Instant::now() + LIMIT;
     let mut notice = [0; 64];
     while Instant::now() < deadline {
-        if notified.recv(&mut notice).is_ok() {
+        if notified.recv(&mut notice).is_ok() && notice.starts_with(b"READY=1") {
             return Outcome::Serves(listening(child.id()));
         }
         if let Some(status) = child.try_wait().expect("it is our child") {

@@ -30,6 +30,8 @@ pub async fn report_progress(member: &Member) -> ! {
         let now = progress();
         if let Some(status) = status(last, now) {
             notify::starting(&status);
+        } else if member.node.leadership().borrow().leader.is_none() {
+            notify::waiting("waiting for a leader: a majority of the members must run");
         }
         last = now;
     }

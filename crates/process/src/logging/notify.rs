@@ -35,6 +35,11 @@ pub fn starting(status: &str) {
     ));
 }
 
+/// Reports why the start makes no progress. The start timeout keeps running.
+pub fn waiting(status: &str) {
+    notify_manager(&format!("STATUS={status}\n"));
+}
+
 fn notify_manager(lines: &str) {
     if let Some(socket) = env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send(&socket, lines)
