@@ -33,11 +33,12 @@ RUN GOARCH=$TARGETARCH /etcdctl.sh /image/usr/local
 COPY --from=archive /sternpost-*.tar.gz /archive/
 RUN tar -xzf /archive/*.tar.gz -C /image/usr/local --strip-components=1 \
         --wildcards '*/bin' '*/copyright' '*/THIRD-PARTY-NOTICES' \
-    && install -d -m 0700 /image/var/lib/etcd /image/var/etcd
+    && install -d -m 0775 /image/var/lib/etcd /image/var/etcd
 
 FROM gcr.io/distroless/cc-debian12
-# The data directories belong to `nonroot` (65532), so that `--user nonroot` works too.
-COPY --from=files --chown=nonroot:nonroot /image/var /var
+# `nonroot` (65532) writes to the data directories as their owner, and root without capabilities
+# through their group. Other users can enter them, to reach a volume below.
+COPY --from=files --chown=nonroot:root /image/var /var
 COPY --from=files /image/usr/local /usr/local
 ENV PATH=/usr/local/bin:/usr/bin:/bin
 EXPOSE 2379 2380
