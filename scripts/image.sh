@@ -9,7 +9,7 @@ etcd=$(scripts/version.sh etcd) version=$(scripts/version.sh) commit=$(scripts/v
 flags=(--build-arg "STERNPOST_GIT_SHA=$commit" --build-arg "PGO=${PGO:-1}"
     --label "org.opencontainers.image.version=$version" --label "org.opencontainers.image.revision=$commit")
 # Only the first tag identifies the build. The second is the default of the chart in the sources.
-for tag in "$(scripts/version.sh image)" "$etcd-sternpost.$(scripts/version.sh crate)" "$etcd-0" "v$etcd" local; do
+for tag in "$(scripts/version.sh image)" "$(scripts/version.sh image "$(scripts/version.sh crate)")" "$etcd-0" "v$etcd" local; do
     flags+=(--tag "$name:$tag")
 done
 

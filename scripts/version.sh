@@ -2,6 +2,7 @@
 # Derives all versions from the one in Cargo.toml and from the commit (RELEASING.md).
 #
 #   version.sh [crate|commit|full|debian|image|etcd]   prints a version, by default the full one
+#   version.sh image VERSION                           prints the image tag of another version
 #   version.sh set VERSION                             writes a new version to all files
 #
 # STERNPOST_GIT_SHA overrides the commit, as it does for the binary.
@@ -40,13 +41,22 @@ full() {
     TZ=UTC printf '%s.%(%Y%m%d%H%M%S)T.g%s\n' "$crate" "$secs" "${commit/-/.}"
 }
 
+# Operators parse a tag as etcd's version. kubeadm compares the rest by its dotted parts, and ranks
+# a longer tag higher. So a release has a suffix too, which sorts after "dev" and "rc".
+image_tag() {
+    case $1 in
+    *-*) echo "$etcd-sternpost.${1/-/.}" ;;
+    *) echo "$etcd-sternpost.$1.release" ;;
+    esac
+}
+
 set_version() {
     if ! [[ $1 =~ ^[0-9]+\.[0-9]+\.[0-9]+(-dev|-rc\.[0-9]+)?$ ]]; then
         echo "\"$1\" is not a version: write it like 0.2.0, 0.2.0-rc.1 or 0.3.0-dev" >&2
         exit 2
     fi
     sed -i "s/^version = .*/version = \"$1\"/" Cargo.toml
-    sed -i "s/^version: .*/version: $1/; s/^appVersion: .*/appVersion: $etcd-sternpost.$1/" deploy/chart/Chart.yaml
+    sed -i "s/^version: .*/version: $1/; s/^appVersion: .*/appVersion: $(image_tag "$1")/" deploy/chart/Chart.yaml
     cargo update --quiet --workspace
 }
 
@@ -57,8 +67,7 @@ commit) commit ;;
 full) full ;;
 # For dpkg, a tilde sorts before the release.
 debian) full | tr - '~' ;;
-# Operators that manage etcd parse the tag as etcd's version.
-image) echo "$etcd-sternpost.$(full)" ;;
+image) image_tag "${2:-$(full)}" ;;
 set) set_version "${2:-}" ;;
 *) echo "usage: scripts/version.sh [crate|commit|full|debian|image|etcd|set VERSION]" >&2 && exit 2 ;;
 esac

@@ -104,8 +104,11 @@ fn the_archive_matches_its_checksum_and_unit_file() {
 fn the_chart_and_the_changelog_agree_with_the_version() {
     let read =
         |path| fs::read_to_string(binaries::root().join(path)).expect("it is in the sources");
-    let (version, etcd) = (reported("Sternpost Version"), reported("etcd Version"));
-    let lines = format!("\nversion: {version}\nappVersion: {etcd}-sternpost.{version}\n");
+    let version = reported("Sternpost Version");
+    let script = binaries::root().join("scripts/version.sh");
+    let tag = stdout(Command::new("bash").arg(script).arg("image").arg(&version));
+    assert!(tag.starts_with(&reported("etcd Version")), "{tag}");
+    let lines = format!("\nversion: {version}\nappVersion: {tag}");
     assert!(
         read("deploy/chart/Chart.yaml").contains(&lines),
         "run `scripts/version.sh set {version}`"
