@@ -49,7 +49,7 @@ auth:
     rootPassword: ""
     existingSecret: ""
     existingSecretPasswordKey: ""
-    # Set root's password to the one in the secret whenever a pod starts.
+    # Set root's password to the one in the secret whenever a pod starts. A new rootPassword needs this.
     resetRootPassword: false
   client: &tls
     secureTransport: false

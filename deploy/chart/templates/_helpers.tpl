@@ -83,6 +83,33 @@ name: {{ tpl $rbac.existingSecret . | default (include "sternpost.name" .) | quo
 key: {{ and $rbac.existingSecret $rbac.existingSecretPasswordKey | default "etcd-root-password" | quote }}
 {{- end -}}
 
+{{/* The root password in the chart's secret before this installation or upgrade. */}}
+{{- define "sternpost.earlierPassword" -}}
+{{- lookup "v1" "Secret" .Release.Namespace (include "sternpost.name" .) | dig "data" "etcd-root-password" "" | b64dec -}}
+{{- end -}}
+
+{{/*
+Pod annotations, as YAML, that change with rootPassword, because only a starting pod applies it.
+They name the release's revision: a checksum would let readers of pods guess the password.
+*/}}
+{{- define "sternpost.passwordChange" -}}
+{{- $rbac := .Values.auth.rbac -}}
+{{- $name := include "sternpost.name" . -}}
+{{- $key := "sternpost/password-revision" -}}
+{{- $revision := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "metadata" "annotations" $key "" -}}
+{{- if and $rbac.create $rbac.rootPassword (not $rbac.existingSecret) -}}
+  {{- $earlier := include "sternpost.earlierPassword" . -}}
+  {{- if and $earlier (ne $earlier (toString $rbac.rootPassword)) -}}
+    {{- if $rbac.resetRootPassword -}}
+      {{- $revision = .Release.Revision -}}
+    {{- else if or .Release.IsUpgrade (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name)) -}}
+      {{- fail (printf "auth.rbac.rootPassword differs from the password in the secret %s: set auth.rbac.resetRootPassword=true to change root's password, or remove the value" $name) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- with $revision }}{{ $key }}: {{ quote . }}{{ end -}}
+{{- end -}}
+
 {{/* Scheme, secret and files, as YAML. Takes the root context, and "client" or "peer". */}}
 {{- define "sternpost.tls" -}}
 {{- $root := first . -}}

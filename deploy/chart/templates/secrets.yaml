@@ -1,7 +1,7 @@
 {{- $_ := include "sternpost.complete" . }}
 {{- $name := include "sternpost.name" . }}
 {{- if and .Values.auth.rbac.create (not .Values.auth.rbac.existingSecret) }}
-{{- $earlier := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "etcd-root-password" "" | b64dec }}
+{{- $earlier := include "sternpost.earlierPassword" . }}
 apiVersion: v1
 kind: Secret
 # The volumes outlive the release, and need this password.

@@ -18,7 +18,7 @@ spec:
     metadata:
       labels: {{ include "sternpost.labels" (list . .Values.podLabels) }}
       {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" (toString .Values.containerPorts.metrics) }}
-      annotations: {{ tpl (merge dict .Values.podAnnotations (ternary $scrape dict .Values.metrics.enabled) | toYaml) . | fromYaml | toJson }}
+      annotations: {{ tpl (merge dict (include "sternpost.passwordChange" . | fromYaml) .Values.podAnnotations (ternary $scrape dict .Values.metrics.enabled) | toYaml) . | fromYaml | toJson }}
     spec:
       {{- include "sternpost.pod" . | nindent 6 }}
       serviceAccountName: {{ include "sternpost.account" . }}
