@@ -2,7 +2,13 @@
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use std::{env, ffi::OsStr, fmt::Display, path::PathBuf};
+use std::{
+    env,
+    ffi::OsStr,
+    fmt::Display,
+    fs,
+    path::{Path, PathBuf},
+};
 use sternpost_migrate::{Login, SourceOptions};
 use sternpost_process::logging::redact_address;
 use sternpost_tls::ClientFiles;
@@ -36,10 +42,11 @@ impl SourceFlags {
     /// flag that supplied them, for use in error messages.
     pub fn options(&self, flag: &str, endpoints: &str) -> anyhow::Result<SourceOptions> {
         let (tls, is_tls) = self.tls()?;
+        let urls = urls(flag, endpoints, is_tls)?;
         Ok(SourceOptions {
-            urls: urls(flag, endpoints, is_tls)?,
+            login: self.login(&urls)?,
+            urls,
             tls,
-            login: self.login()?,
         })
     }
 
@@ -66,12 +73,17 @@ impl SourceFlags {
         Ok((tls, is_tls))
     }
 
-    /// The user and the password, if a user is set.
-    pub fn login(&self) -> anyhow::Result<Option<Login>> {
-        login(
-            given(&self.user, "ETCDCTL_USER"),
-            given(&self.password, "ETCDCTL_PASSWORD"),
-        )
+    /// The user and the password for `urls`. In a server's environment, such as its pod, the default
+    /// is `root` with the password in the server's file.
+    pub fn login(&self, urls: &[String]) -> anyhow::Result<Option<Login>> {
+        let user = given(&self.user, "ETCDCTL_USER");
+        match given::<PathBuf>(&None, "ETCD_STERNPOST_ROOT_PASSWORD_FILE") {
+            // A client certificate can name a user too.
+            Some(file) if user.is_none() && given(&self.cert, "ETCDCTL_CERT").is_none() => {
+                Ok(local_root(&file, urls))
+            }
+            _ => login(user, given(&self.password, "ETCDCTL_PASSWORD")),
+        }
     }
 }
 
@@ -163,6 +175,24 @@ fn login(user: Option<String>, password: Option<String>) -> anyhow::Result<Optio
     }))
 }
 
+/// Logs in with the server's password file, unless a URL names another host.
+fn local_root(file: &Path, urls: &[String]) -> Option<Login> {
+    for url in urls {
+        let (host, _port) = url.split_once("://")?.1.rsplit_once(':')?;
+        if !matches!(host, "127.0.0.1" | "[::1]" | "localhost") {
+            return None;
+        }
+    }
+    let text = fs::read_to_string(file).ok()?;
+    let password = text
+        .trim_start_matches('\u{feff}')
+        .trim_end_matches(['\r', '\n']);
+    Some(Login {
+        name: "root".to_owned(),
+        password: password.to_owned(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -187,6 +217,21 @@ mod tests {
         for wrong in ["a", "a:b", "ftp://a:1", "a:1,"] {
             let refused = options(wrong, "").err().unwrap().to_string();
             assert!(refused.contains("not an endpoint"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn the_servers_password_is_only_for_its_own_host() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "secret\n").unwrap();
+        for (endpoints, expected) in [
+            ("127.0.0.1:2379,https://localhost:1", Some("secret")),
+            ("127.0.0.1:2379,other:2379", None),
+            ("localhost.example:2379", None),
+        ] {
+            let urls = urls("--endpoints", endpoints, false).unwrap();
+            let password = local_root(file.path(), &urls).map(|it| it.password);
+            assert_eq!(password.as_deref(), expected, "{endpoints}");
         }
     }
 

@@ -1,10 +1,29 @@
 //! The flags that several commands share.
 
-use super::Backups;
+use super::{Backups, location};
+use crate::{failure::Failure, source::given};
 use chrono::{DateTime, Utc};
 use clap::Args;
 use std::path::PathBuf;
 use sternpost_backup::{Identities, Keys, Location, RestoreGoal, RestorePoint};
+
+const URL_VARIABLE: &str = "ETCD_STERNPOST_BACKUP_URL";
+
+/// The location for commands that only read. `save` and `prune` have no default, because they
+/// ignore the server's encryption and retention.
+#[derive(Args, Debug)]
+pub struct UrlFlag {
+    /// Directory or URL of the backups [default: ETCD_STERNPOST_BACKUP_URL]
+    #[arg(long, required = given::<String>(&None, URL_VARIABLE).is_none())]
+    url: Option<String>,
+}
+
+impl UrlFlag {
+    /// Parses the flag, or else the server's variable.
+    pub fn location(&self) -> Result<Location, Failure> {
+        location(&given(&self.url, URL_VARIABLE).unwrap_or_default())
+    }
+}
 
 /// The flag that selects a timeline.
 #[derive(Args, Debug, Default)]

@@ -1,6 +1,6 @@
 //! `backup list`: the full backups, and the states that each timeline restores.
 
-use super::{Backups, TimelineFlag, fields, location, text_field};
+use super::{Backups, TimelineFlag, fields, flags::UrlFlag, text_field};
 use crate::{
     failure::Failure,
     print::{self, Field},
@@ -17,9 +17,8 @@ Examples:
   {bin} backup list --url /backups/etcd
   {bin} backup list --url s3://backups/etcd --ranges --write-out table")]
 pub struct List {
-    /// Directory or URL of the backups
-    #[arg(long, required = true)]
-    url: String,
+    #[command(flatten)]
+    url: UrlFlag,
     #[command(flatten)]
     timeline: TimelineFlag,
     /// List the restorable ranges and the gaps instead of the backups
@@ -31,7 +30,7 @@ impl List {
     /// Runs the command.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         let source = Backups::open(
-            &location(&self.url)?,
+            &self.url.location()?,
             self.timeline.timeline,
             Keys::default(),
         );

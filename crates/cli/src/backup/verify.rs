@@ -1,6 +1,8 @@
 //! `backup verify`: restores backups into a temporary store.
 
-use super::{Backups, IdentityFlag, Recovery, TimelineFlag, location, recovery::hash_kv, scratch};
+use super::{
+    Backups, IdentityFlag, Recovery, TimelineFlag, flags::UrlFlag, recovery::hash_kv, scratch,
+};
 use crate::{failure::Failure, print::length};
 use anyhow::anyhow;
 use clap::Args;
@@ -17,9 +19,8 @@ Examples:
   {bin} backup verify --url /backups/etcd
   {bin} backup verify --url s3://backups/etcd --timeline 482113590264117")]
 pub struct Verify {
-    /// Directory or URL of the backups
-    #[arg(long, required = true)]
-    url: String,
+    #[command(flatten)]
+    url: UrlFlag,
     /// Check only the full backup with this name, as printed by `backup list`
     backup: Option<String>,
     #[command(flatten)]
@@ -31,7 +32,7 @@ pub struct Verify {
 impl Verify {
     /// Runs the command.
     pub fn run(&self) -> Result<String, Failure> {
-        let url = location(&self.url)?;
+        let url = self.url.location()?;
         let source = self
             .identity
             .keys()

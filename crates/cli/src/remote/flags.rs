@@ -99,10 +99,10 @@ impl ClusterFlags {
         let silence: Duration = silence.into_iter().map(|it| it.max(KEEPALIVE_MIN)).sum();
         let token = given(&self.auth_jwt_token, "ETCDCTL_AUTH_JWT_TOKEN");
         Ok(RemoteCluster {
+            login: self.credentials.login(&urls)?,
             urls,
             transport: GrpcTransport::new(dialer.clone(), silence.max(dial_timeout)),
             dialer,
-            login: self.credentials.login()?,
             token,
             command_timeout: time(
                 self.command_timeout,
