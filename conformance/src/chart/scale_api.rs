@@ -1,5 +1,5 @@
 //! A mock of the Kubernetes API for a role that may read only the StatefulSet's `scale`
-//! subresource. The suite `chart_accepted` checks the chart's role against the real API server.
+//! subresource. `make platforms` checks the chart's role against the real API server.
 
 use super::kubelet::Kubelet;
 use crate::tls::{authority::Subject, credentials::certified, pki::Pki};

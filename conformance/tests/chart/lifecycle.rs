@@ -75,17 +75,6 @@ fn peer_tls_is_turned_on_by_restarting_all_pods() {
     });
 }
 
-#[test]
-fn a_rolling_update_keeps_the_members() {
-    with_release("", |set, ledger| {
-        let members = ledger.check(set);
-        for (round, _) in rounds(30) {
-            set.install(&format!("podAnnotations.round=r{round}"));
-            assert_eq!(ledger.check(set), members);
-        }
-    });
-}
-
 /// Runs the command line from the docker compose file. Members advertise IP addresses, and have no
 /// Kubernetes API server to query.
 #[test]

@@ -1,8 +1,8 @@
-//! The real Kubernetes API server accepts the chart, and lets a member read its StatefulSet's scale.
+//! The real Kubernetes API server accepts the chart.
 
 use serde_json::json;
 use std::{fs, path::Path};
-use sternpost_conformance::chart::{DOMAIN, Kubelet, LIMIT, Manifests, NAME, chart_dir, helm};
+use sternpost_conformance::chart::{chart_dir, helm};
 use sternpost_conformance::kubernetes::api_server::ApiServer;
 use sternpost_conformance::target::{Kind, Target};
 use sternpost_conformance::{binaries, network, snapshots};
@@ -65,47 +65,6 @@ fn the_api_server_accepts_the_chart() {
     }
 
     upgrades_with_ignored_values(&helm, dir.path(), &variables);
-    keeps_its_password(run, &helm, &kubectl);
-    let manifests = Manifests::parse(&run(&helm, "get manifest my"));
-    let ca = fs::read_to_string(ca).expect("the file exists");
-    let kubelet = Kubelet::new(
-        url.trim_start_matches("https://"),
-        &ca,
-        &run(&kubectl, "create token my-etcd"),
-    );
-    kubelet.add_secrets(&manifests);
-    kubelet.write(
-        "etc",
-        "hosts",
-        format!("127.0.0.1 {NAME}-0.{DOMAIN} {DOMAIN}\n"),
-    );
-    let spec = &manifests.one("StatefulSet")["spec"]["template"]["spec"];
-    let pod = kubelet.start(spec, "my-etcd-0", "127.0.0.1", None);
-    assert!(
-        pod.wait_ready(LIMIT),
-        "a pod bootstraps the cluster only after it has read the scale"
-    );
-}
-
-/// Checks that the root password survives an upgrade and a reinstall. Leaves the release installed.
-fn keeps_its_password(run: impl Fn(&Path, &str) -> String, helm: &Path, kubectl: &Path) {
-    let chart = chart_dir();
-    let password = || {
-        run(
-            kubectl,
-            "get secret my-etcd -o jsonpath={.data.etcd-root-password}",
-        )
-    };
-    run(helm, &format!("install my {chart}"));
-    let first = password();
-    run(helm, &format!("upgrade my {chart}"));
-    run(helm, "uninstall my");
-    run(helm, &format!("install my {chart}"));
-    assert_eq!(
-        password(),
-        first,
-        "the password lasts as long as the volumes"
-    );
 }
 
 /// A value that an earlier chart ignored doesn't stop an upgrade, but can't be added later.

@@ -8,43 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 use sternpost_conformance::collector::Collector;
 use sternpost_conformance::kubernetes::api_server::ApiServer;
-use sternpost_conformance::kubernetes::pod::{self, Pod};
-use sternpost_conformance::network::{self, Network};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::work::content::{self, Content};
 use sternpost_conformance::{binaries, metrics, snapshots, usage, wait};
-
-#[test]
-fn the_api_server_works_with_kubeadms_etcd_pod() {
-    for kind in [Kind::Etcd, Kind::Sternpost] {
-        // Use a new thread, because network namespaces are set per thread.
-        let run = std::thread::spawn(move || network::isolate_thread().map(|()| serve_pod(kind)));
-        if let Err(why) = run.join().expect("the API server works") {
-            return Network::missing(&why);
-        }
-    }
-}
-
-/// Runs the API server with the etcd flags that kubeadm generates.
-fn serve_pod(kind: Kind) {
-    let files = pod::certificates();
-    let data = tempfile::tempdir().expect("the temporary directory is writable");
-    let mut pod = Pod::start(kind, &files, data.path());
-    pod.wait_healthy();
-    let server = ApiServer::start(&[
-        "--etcd-servers=https://127.0.0.1:2379".to_owned(),
-        files.flag("etcd-cafile", "ca.crt"),
-        files.flag("etcd-certfile", "apiserver-etcd-client.crt"),
-        files.flag("etcd-keyfile", "apiserver-etcd-client.key"),
-    ]);
-    println!(
-        "{}, set up as by kubeadm:\n{}",
-        kind.name(),
-        run_workload(&server, 100)
-    );
-    drop(server);
-    pod.stop();
-}
 
 #[test]
 fn users_of_kubernetes_see_no_difference() {

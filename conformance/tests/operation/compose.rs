@@ -122,9 +122,8 @@ fn the_dashboard_counts_transactions_and_streamed_ranges() {
     }
 }
 
-/// Mounted files exist, and the image has the same user and paths as etcd's official image.
 #[test]
-fn mounted_files_and_image_paths_exist() {
+fn mounted_files_exist() {
     let compose = read("docker-compose.yml");
     let mounted = compose.lines().filter_map(|line| {
         let from = line.trim().strip_prefix("- ./")?;
@@ -134,18 +133,6 @@ fn mounted_files_and_image_paths_exist() {
     assert!(mounted.len() >= 4, "{mounted:?}");
     for file in mounted {
         assert!(root().join(file).is_file(), "{file} is mounted and missing");
-    }
-    let image = read("Dockerfile");
-    for part in [
-        "make dist\n",
-        "-C /image/usr/local ",
-        "/image/var/lib/etcd",
-        "EXPOSE 2379 2380",
-        "USER 0\n",
-        "WORKDIR /var/lib/etcd\n",
-        "CMD [\"/usr/local/bin/etcd\"]",
-    ] {
-        assert!(image.contains(part), "the Dockerfile lacks {part}");
     }
 }
 

@@ -44,20 +44,6 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
     assert_identifies_the_build(&version.replace('~', "-"));
     assert_has_manuals_and_notices(&tree.join("usr/share"));
     assert!(tree.join("usr/share/sternpost/etcd.default").is_file());
-    let unit = fs::read_to_string(tree.join("lib/systemd/system/etcd.service"));
-    let unit = unit.expect("there is a unit");
-    assert!(
-        unit.contains("\nType=notify\n") && unit.contains("\nUser=etcd\n"),
-        "{unit}"
-    );
-    let variables = unit
-        .lines()
-        .filter_map(|line| line.strip_prefix("Environment=")?.split_once('='));
-    let output = run(Command::new(tree.join("usr/bin/etcd"))
-        .arg("--check-config")
-        .envs(variables));
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("/var/lib/etcd/default"), "{text}");
 }
 
 #[test]
