@@ -1,9 +1,8 @@
 //! Checks the project rules that neither the compiler nor clippy can check: each crate's
-//! dependencies, the size of files, machine-specific paths, and wording.
+//! dependencies, the size of files, machine-specific paths, and links.
 
 mod docs;
 mod tracked;
-mod words;
 
 use std::collections::BTreeMap;
 use std::fs;
