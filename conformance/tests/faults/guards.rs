@@ -148,6 +148,29 @@ async fn a_promoted_standby_refuses_a_leader_that_it_never_knew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_keeps_its_writes_when_the_voters_are_reverted() {
+    let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().start();
+    let standby = cluster.add_standby().await;
+    let copy = cluster.copy_data(0);
+    let newest = put(&cluster, 0, "kept").await;
+    wait::until_async("the standby has the write", START_LIMIT, || async {
+        (cluster.status(standby).await?.header?.revision == newest).then_some(())
+    })
+    .await;
+    cluster.restore_data(&copy);
+    cluster.start(0);
+    for _ in 0..10 {
+        put(&cluster, 0, "other").await;
+    }
+    wait_logged(&cluster, standby, "writes that the leader lacks");
+    assert!(!cluster.wait_end(standby).0.success());
+    cluster.kill(0);
+    cluster.set_environment(standby, promotion());
+    cluster.start(standby);
+    assert_eq!(keys(&cluster, standby).await, "kept");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_promotion_leaves_the_standby_a_learner() {
     let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().start();
     let standby = cluster.add_standby().await;

@@ -109,9 +109,7 @@ impl Mixed {
             Stage::Mixed
         };
         self.network.stage.send_replace(stage);
-        tracing::info!(
-            "mixed mode has begun: etcd can no longer start on this member's files"
-        );
+        tracing::info!("mixed mode has begun: etcd can no longer start on this member's files");
         Ok(())
     }
 

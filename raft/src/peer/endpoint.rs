@@ -8,6 +8,7 @@ use super::{
     candidacy::Candidacy,
     codec::{Convert, transfer_to_message},
     deferred_acks::{self, DeferrableAcks},
+    fork,
     leader_contact::LeaderContact,
     origin::OriginCheck,
     permit::ConsensusPermit,
@@ -221,7 +222,9 @@ impl Endpoint {
                 }
                 parts.has_capacity()?;
                 asked.push(request.answer_may_wait);
-                AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)
+                let request =
+                    AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
+                fork::admit(&parts, &request).map(|()| request)
             });
             std::future::ready(
                 request

@@ -17,7 +17,8 @@
 //! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
 //!   this member may take part in consensus after startup. `takeover`: whether its data is older
 //!   than etcd's. `virtual_voter`: the extra voter during a change in a mixed cluster.
-//! - `origin`: whether a caller with this cluster's ID has this cluster's log.
+//! - `origin`: whether a caller with this cluster's ID has this cluster's log. `fork`: whether a
+//!   leader has the entries that this member has applied.
 
 pub(crate) mod acknowledged;
 mod ask;
@@ -30,6 +31,7 @@ mod deferred_acks;
 mod dial;
 mod endpoint;
 mod errors;
+mod fork;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzz;
 mod lag;

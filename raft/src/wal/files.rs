@@ -346,6 +346,7 @@ mod tests {
             let files = Directory {
                 path: PathBuf::new(),
                 handle: pipe(),
+                is_writable: true,
                 sync,
             };
             assert_eq!(files.sync_dir().is_err(), sync);
