@@ -1,7 +1,7 @@
 //! Injects problems into a single member. `sternpost doctor` must report each problem.
 
 use super::access::{etcdctl, server, with_credentials};
-use super::{LIMIT, finds, finds_only, put_all, sternpost};
+use super::{LIMIT, finds, finds_only, json, put_all, sternpost};
 use std::{fs, net::TcpStream, process::Command, sync::Arc, time::Duration};
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::target::Target;
