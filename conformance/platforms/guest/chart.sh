@@ -37,7 +37,8 @@ upgrade_follows_kubectl_scale() {
     kubectl scale statefulset my-etcd --replicas 4
     check_cluster 4
     prints '*conflict with "kubectl"*' fails upgrade
-    upgrade --force-conflicts
+    upgrade --set replicaCount=4
+    upgrade --set replicaCount=3 --force-conflicts
     check_cluster 3
 }
 
