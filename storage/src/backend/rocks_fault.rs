@@ -6,6 +6,8 @@ use std::path::Path;
 
 /// The prefix of RocksDB's errors for ENOSPC.
 const NO_SPACE: &str = "IO error: No space left on device";
+/// The prefix of RocksDB's errors for ENOENT.
+const NO_FILE: &str = "IO error: No such file or directory";
 /// The prefix of RocksDB's errors for corrupt data.
 const CORRUPTION: &str = "Corruption";
 /// RocksDB appends this text, with the manifest's path between the two parts, to every error that
@@ -24,7 +26,7 @@ fn classify(mut text: String) -> Fault {
     if text.starts_with(NO_SPACE) {
         return Fault::DiskFull(text);
     }
-    if text.starts_with(CORRUPTION) {
+    if text.starts_with(CORRUPTION) || text.starts_with(NO_FILE) && text.contains("/MANIFEST-") {
         if let Some((what, list)) = text.split_once(MANIFEST_HINT.0) {
             let list = list.trim_end().trim_end_matches(MANIFEST_HINT.1);
             text = match what.contains(".sst") {
@@ -107,6 +109,12 @@ mod tests {
         assert!(message.contains(expected), "{message}");
         let message = classify(text.replace("checksum mismatch", TABLE_PROPERTIES)).to_string();
         assert!(message.contains("in one of the .sst files"), "{message}");
+    }
+
+    #[test]
+    fn a_missing_manifest_names_the_remedy() {
+        let text = format!("{NO_FILE}: While opening a file: /d/MANIFEST-000005");
+        assert!(classify(text).to_string().ends_with(ADVICE));
     }
 
     /// Some of RocksDB's errors name no path, only "a directory". Without the path of the store,
