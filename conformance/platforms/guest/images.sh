@@ -44,10 +44,10 @@ base() { grep -om1 "^FROM $1[^ ]*" Dockerfile | cut -d' ' -f2; }
 import_bases() {
     local root=/var/tmp/base package
     rm -rf $root
-    mkdir -p $root/{etc/ssl/certs,home/nonroot,root,var/lib}
+    mkdir -p $root/{etc/ssl/certs,root,var/lib}
     install -d -m 1777 $root/tmp
     for package in libc6 libgcc-s1 libstdc++6 netbase; do dpkg-deb -x /share/debs/"$package"_*.deb $root; done
-    printf '%s\n' root:x:0:0::/root:/sbin/nologin nonroot:x:65532:65532::/home/nonroot:/sbin/nologin >$root/etc/passwd
+    printf '%s\n' root:x:0:0::/root:/sbin/nologin nonroot:x:65532:65532::/:/sbin/nologin >$root/etc/passwd
     printf '%s\n' root:x:0: nonroot:x:65532: >$root/etc/group
     echo 'hosts: files dns' >$root/etc/nsswitch.conf
     cp /etc/ssl/certs/ca-certificates.crt $root/etc/ssl/certs
