@@ -126,9 +126,11 @@ impl ConnectionMemory {
 
     fn exceeds(&self, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
         let held = self.bytes(Use::Request) + bytes;
-        // Unsent responses count a little less, so that they alone get no request refused.
+        // Unsent responses alone must get no request refused. They can even count as more than the
+        // pool, because each counts the values that it shares with others.
         let free = |it: &MemoryPool| {
-            (size(it) + it.bytes(Use::Unsent) / 8).saturating_sub(it.used() + bytes)
+            let responses = it.bytes(Use::Reserved) + it.bytes(Use::Unsent).min(it.size) / 8 * 7;
+            size(it).saturating_sub(it.bytes(Use::Request) + responses + bytes)
         };
         held > SMALL_MESSAGE_BYTES
             && (self.0.as_ref()).is_some_and(|it| held > REQUESTS_PER_FREE * free(&it.pool))

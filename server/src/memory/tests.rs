@@ -64,6 +64,13 @@ fn heavy_connections_are_refused_while_there_is_room_for_others() {
 }
 
 #[test]
+fn responses_that_share_a_value_get_no_other_client_refused() {
+    let pool = pool();
+    let _counted_for_each = pool.account().charge(Use::Unsent, 2000 * MIB);
+    assert!(!pool.account().refuses(MIB));
+}
+
+#[test]
 fn only_small_requests_of_light_connections_pass_beyond_the_pool() {
     let pool = pool();
     let heavy = pool.account().charge(Use::Request, 200 * MIB);
