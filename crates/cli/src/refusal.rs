@@ -102,6 +102,13 @@ fn reason(program: &str, error: &clap::Error) -> String {
             let why = why.unwrap_or_default();
             format!("invalid argument {value:?} for {flag:?} flag{why}")
         }
+        ErrorKind::ArgumentConflict => {
+            let others = context(error, ContextKind::PriorArg);
+            let other = others
+                .first()
+                .map_or("the other arguments", |name| without_value(name));
+            format!("{flag} can't be combined with {other}: leave one of them out")
+        }
         ErrorKind::InvalidSubcommand => {
             let word = context(error, ContextKind::InvalidSubcommand).concat();
             let near = context(error, ContextKind::SuggestedSubcommand);
@@ -155,6 +162,10 @@ mod tests {
             ),
             ("defrag", "required flag(s) \"data-dir\" not set"),
             ("hashkv", "hashkv requires exactly one argument"),
+            (
+                "snapshot restore b --at-revision 5 --at-time 2026-01-01T00:00:00Z",
+                "--at-revision can't be combined with --at-time",
+            ),
             ("doctor a:1", "doctor takes only flags"),
             ("usage a b", "usage takes at most one argument"),
             ("hashkv a b", "hashkv requires exactly one argument"),
