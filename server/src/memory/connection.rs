@@ -126,10 +126,11 @@ impl ConnectionMemory {
 
     fn exceeds(&self, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
         let held = self.bytes(Use::Request) + bytes;
-        // Unsent responses alone must get no request refused. They can even count as more than the
+        // Responses alone must get no request refused. They can even count as more than the
         // pool, because each counts the values that it shares with others.
         let free = |it: &MemoryPool| {
-            let responses = it.bytes(Use::Reserved) + it.bytes(Use::Unsent).min(it.size) / 8 * 7;
+            let responses = it.bytes(Use::Reserved) + it.bytes(Use::Unsent) / 8 * 7;
+            let responses = responses.min(it.size / 8 * 7);
             size(it).saturating_sub(it.bytes(Use::Request) + responses + bytes)
         };
         held > SMALL_MESSAGE_BYTES

@@ -66,6 +66,7 @@ fn heavy_connections_are_refused_while_there_is_room_for_others() {
 #[test]
 fn responses_that_share_a_value_get_no_other_client_refused() {
     let pool = pool();
+    let _being_built = pool.account().response(90 * MIB);
     let _counted_for_each = pool.account().charge(Use::Unsent, 2000 * MIB);
     assert!(!pool.account().refuses(MIB));
 }
