@@ -35,6 +35,7 @@ pub struct StateMachine {
     unmeasured_bytes: u64,
     /// The results of a batch that is applied in memory, but not written yet.
     incomplete_results: Vec<Applied>,
+    returned: apply::SharedValues,
     /// Set after a fault, when the state in memory may contain only some of an entry's changes.
     faulted: bool,
     keeps_journal: bool,
@@ -103,6 +104,7 @@ impl StateMachine {
             shared,
             unmeasured_bytes: 0,
             incomplete_results: Vec::new(),
+            returned: apply::SharedValues::default(),
             faulted: false,
             keeps_journal: false,
         };
@@ -220,7 +222,6 @@ impl StateMachine {
     fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, Fault> {
         let mut outcomes = std::mem::take(&mut self.incomplete_results);
         outcomes.reserve(entries.len());
-        let mut values = apply::SharedValues::default();
         for entry in entries {
             if self
                 .applied()
@@ -229,7 +230,9 @@ impl StateMachine {
                 continue;
             }
             let mut applied = apply::entry(&mut self.writer, entry)?;
-            applied.response.iter_mut().for_each(|it| values.share(it));
+            if let Ok(response) = &mut applied.response {
+                self.returned.share(response);
+            }
             outcomes.push(applied);
             self.writer.state.applied = Some(entry.mark);
             self.record_digest();
@@ -241,6 +244,7 @@ impl StateMachine {
                 self.write_out()?;
             }
         }
+        self.returned.end_batch();
         Ok(outcomes)
     }
 

@@ -1,4 +1,4 @@
-//! Lets the responses of one batch share their large values.
+//! Lets responses share their large values.
 //!
 //! A member reserves memory for a response before it proposes the write. If an earlier entry enlarges
 //! a key that hundreds of those writes return, a copy for each of them would far exceed that memory.
@@ -13,6 +13,8 @@ use sternpost_proto::{
 
 /// Smaller values are not worth the comparison.
 const SHARED_BYTES_MIN: usize = 16 << 10;
+/// This many values are kept for the next batch, since a burst of writes can span many small ones.
+const KEPT_VALUES_MAX: usize = 2;
 
 /// The large values that have been returned so far.
 #[derive(Default)]
@@ -25,6 +27,13 @@ impl SharedValues {
             Response::Put(put) => self.share_all(put.prev_kv.as_mut_slice()),
             Response::Txn(txn) => self.share_txn(txn),
             _ => {}
+        }
+    }
+
+    /// Forgets the values, unless they are few.
+    pub(crate) fn end_batch(&mut self) {
+        if self.0.len() > KEPT_VALUES_MAX {
+            self.0.clear();
         }
     }
 

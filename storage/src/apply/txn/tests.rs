@@ -117,12 +117,13 @@ fn a_write_that_no_client_awaits_has_the_same_effect_but_returns_no_values() {
 }
 
 #[test]
-fn the_responses_of_a_batch_share_a_large_value() {
+fn responses_share_a_large_value_within_and_between_batches() {
     let mut store = Store::memory();
     store.put("a", &"v".repeat(20_000));
     let txn = success(vec![op(Request::RequestRange(range_request("a", "")))]);
-    let entries = [(); 2].map(|()| store.command(Verb::Txn(txn.clone())));
-    let outcomes = store.machine.apply_batch(&entries).unwrap().outcomes;
+    let entries = [(); 3].map(|()| store.command(Verb::Txn(txn.clone())));
+    let mut outcomes = store.machine.apply_batch(&entries[..2]).unwrap().outcomes;
+    outcomes.extend(store.machine.apply_batch(&entries[2..]).unwrap().outcomes);
     let address = |nth: usize| match &outcomes[nth].response {
         Ok(Response::Txn(txn)) => match &txn.responses[0].response {
             Some(pb::response_op::Response::ResponseRange(range)) => range.kvs[0].value.as_ptr(),
@@ -130,5 +131,5 @@ fn the_responses_of_a_batch_share_a_large_value() {
         },
         other => panic!("{other:?}"),
     };
-    assert_eq!(address(0), address(1));
+    assert_eq!([address(1), address(2)], [address(0); 2]);
 }
