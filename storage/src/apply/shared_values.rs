@@ -54,6 +54,8 @@ impl SharedValues {
             .iter_mut()
             .filter(|it| it.value.len() >= SHARED_BYTES_MIN)
         {
+            // The key can be a slice of the value's buffer, and would keep all of it in memory.
+            kv.key = Bytes::copy_from_slice(&kv.key);
             match self.0.get(&kv.value) {
                 Some(known) => kv.value = known.clone(),
                 None => _ = self.0.insert(kv.value.clone()),

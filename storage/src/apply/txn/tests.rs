@@ -126,7 +126,13 @@ fn responses_share_a_large_value_within_and_between_batches() {
     outcomes.extend(store.machine.apply_batch(&entries[2..]).unwrap().outcomes);
     let address = |nth: usize| match &outcomes[nth].response {
         Ok(Response::Txn(txn)) => match &txn.responses[0].response {
-            Some(pb::response_op::Response::ResponseRange(range)) => range.kvs[0].value.as_ptr(),
+            Some(pb::response_op::Response::ResponseRange(range)) => {
+                assert!(
+                    range.kvs[0].key.is_unique(),
+                    "the key keeps a value's buffer"
+                );
+                range.kvs[0].value.as_ptr()
+            }
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),
