@@ -3,7 +3,7 @@
 
 #![expect(unsafe_code, reason = "jemalloc has only a C interface")]
 
-use std::ptr::null_mut;
+use std::{env, ptr::null_mut};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -19,6 +19,21 @@ const DECAY_MS_MAX: u64 = 1000;
 
 /// Freed memory is kept for a millisecond for each of these bytes of the memory limit.
 const BYTES_PER_DECAY_MS: u64 = 4 << 20;
+
+/// The variable that the process needs in order to stay within `ulimit`, unless it is set already.
+///
+/// Each arena keeps the addresses of the memory that it has returned, and `ulimit` counts them. So
+/// a pool that is filled twice, by threads of different arenas, would exceed the limit. The setting
+/// costs system calls and mappings, and jemalloc accepts it only before `main`.
+pub fn missing_variable() -> Option<(&'static str, String)> {
+    const NAME: &str = "MALLOC_CONF";
+    sternpost_process::memory::address_space_bytes()?;
+    match env::var(NAME).unwrap_or_default() {
+        given if given.contains("retain:") => None,
+        given if given.is_empty() => Some((NAME, "retain:false".to_owned())),
+        given => Some((NAME, format!("retain:false,{given}"))),
+    }
+}
 
 /// Returns freed memory sooner if the memory limit is low. With large values, the memory that is
 /// freed in one second would take a third of a limit of 256 MiB.

@@ -63,6 +63,15 @@ pub fn rss_peak_mib(pid: u32) -> f64 {
     memory(pid, "VmHWM:").expect("a running process has VmHWM")
 }
 
+/// The private, writable mappings in MiB, used or not. `ulimit -d` limits them.
+///
+/// # Panics
+/// When the process does not exist.
+#[must_use]
+pub fn mapped_data_mib(pid: u32) -> f64 {
+    memory(pid, "VmData:").expect("a running process has VmData")
+}
+
 fn memory(pid: u32, name: &str) -> Option<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;

@@ -5,12 +5,17 @@ use std::{fs, path::Path};
 
 /// The lowest of the machine's memory, the limits of the process's cgroup, and `ulimit`.
 pub fn available_bytes() -> Option<u64> {
-    let limits = [Resource::AS, Resource::DATA].into_iter();
-    let limits = limits.filter_map(|resource| resource.get_soft().ok());
-    let limits = limits.filter(|limit| *limit != rlimit::INFINITY);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let cgroup = cgroup_bytes(Path::new("/sys/fs/cgroup"), &groups);
-    limits.chain(cgroup).chain(machine_bytes()).min()
+    let limits = [address_space_bytes(), cgroup, machine_bytes()];
+    limits.into_iter().flatten().min()
+}
+
+/// The lower of `ulimit -v` and `ulimit -d`. Both count mapped addresses, used or not.
+pub fn address_space_bytes() -> Option<u64> {
+    let limits = [Resource::AS, Resource::DATA].into_iter();
+    let limits = limits.filter_map(|resource| resource.get_soft().ok());
+    limits.filter(|limit| *limit != rlimit::INFINITY).min()
 }
 
 fn machine_bytes() -> Option<u64> {

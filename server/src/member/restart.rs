@@ -63,15 +63,20 @@ pub fn exec(restart: Restart, member: &Path) -> String {
             Err(error) => return format!("can't begin the recovery: {error}"),
         },
     }
+    stop_signal::resume();
+    exec_with(FORCED, &(restart == Restart::ForceNewCluster).to_string())
+}
+
+/// Runs the program again with the same arguments and one more variable. Returns only on failure.
+pub fn exec_with(variable: &str, value: &str) -> String {
     // `/proc/self/exe` is only the fallback: it still works after an upgrade has deleted the
     // binary, but it changes the process name.
     let program = env::current_exe().ok().filter(|path| path.exists());
     let mut arguments = env::args_os();
-    stop_signal::resume();
     let error = Command::new(program.unwrap_or_else(|| PathBuf::from("/proc/self/exe")))
         .arg0(arguments.next().unwrap_or_default())
         .args(arguments)
-        .env(FORCED, (restart == Restart::ForceNewCluster).to_string())
+        .env(variable, value)
         .exec();
     format!("can't restart the program: {error}")
 }

@@ -50,6 +50,10 @@ use tokio::signal::unix::SignalKind;
 /// Runs a server and returns its exit code. After a shutdown on a signal, the process re-raises
 /// that signal, as etcd does.
 pub fn run(program: &str, arguments: &[String]) -> i32 {
+    if let Some((variable, value)) = allocator::missing_variable() {
+        let error = restart::exec_with(variable, &value);
+        eprintln!("{error}; to stay within ulimit, set {variable}={value}");
+    }
     if let Err(error) = stop_signal::install() {
         eprintln!("can't handle signals: {error}");
         return 1;

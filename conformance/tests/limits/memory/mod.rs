@@ -5,8 +5,10 @@ mod limit;
 mod streams;
 mod writes;
 
+use std::time::Duration;
+use sternpost_conformance::http2::{self, Http2Connection};
 use sternpost_conformance::target::{Kind, Plan};
-use sternpost_conformance::usage;
+use sternpost_conformance::{usage, wait};
 
 /// Limit for the private memory of an idle server, about twice its actual usage.
 const OWN_MAX_MIB: f64 = 12.0;
@@ -24,4 +26,34 @@ async fn an_idle_server_is_small() {
     let own = usage::rss_anon_mib(target.pid());
     println!("{own:.1} MiB of private memory");
     assert!(own < OWN_MAX_MIB, "{own:.1} MiB of private memory");
+}
+
+/// `ulimit` also counts addresses that the allocator keeps for later.
+#[tokio::test]
+async fn under_ulimit_freed_memory_is_unmapped() {
+    let limit = ["prlimit".to_owned(), format!("--data={}", 1 << 30)];
+    let plan = Plan::new(Kind::Sternpost).without_fsync();
+    let target = plan.under(&limit).start();
+    let request = sternpost_proto::etcdserverpb::PutRequest {
+        key: "k".into(),
+        value: vec![b'v'; 1 << 20].into(),
+        ..Default::default()
+    };
+    let mut kv = target.client().await.kv;
+    kv.put(request).await.expect("a put is answered");
+    let before = usage::mapped_data_mib(target.pid());
+    let grown = || usage::mapped_data_mib(target.pid()) - before;
+
+    let unread = Http2Connection::connect(target.endpoint(), &[(http2::INITIAL_WINDOW, 0)]);
+    let mut unread = unread.expect("it listens");
+    for _ in 0..256 {
+        let get = unread.ask("/etcdserverpb.KV/Range", b"\x0a\x01k");
+        get.expect("it is sent");
+    }
+    let minute = Duration::from_secs(60);
+    wait::until("responses take memory", minute, || {
+        (grown() > 256.0).then_some(())
+    });
+    drop(unread);
+    wait::until("it is unmapped", minute, || (grown() < 128.0).then_some(()));
 }
