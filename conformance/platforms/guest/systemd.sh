@@ -6,6 +6,10 @@ package_takes_over_debians_etcd() {
     # Debian's unit lets etcd write below /usr.
     install -d -o etcd /usr/local/etcd
     echo ETCD_DATA_DIR=/usr/local/etcd/data >>/etc/default/etcd
+    # It also runs the commands of a drop-in as root.
+    mkdir /etc/systemd/system/etcd.service.d
+    printf '%s\n' '[Service]' 'ExecStartPre=/usr/bin/touch /run/needs-root' >/etc/systemd/system/etcd.service.d/prepare.conf
+    systemctl daemon-reload
     systemctl restart etcd
     etcdctl put color green
     dpkg -i /share/packed/*.deb
@@ -73,11 +77,14 @@ configure_one_of_three() {
 
 boot_finishes_without_a_quorum() {
     eventually systemctl is-active multi-user.target
+    eventually prints '[1-9]*' unit NRestarts
     eventually prints 'waiting for a leader*' unit StatusText
 }
 
 archive_installs_by_the_manual() {
     cp /share/packed/*.tar.gz /var/tmp
+    # As on hardened hosts.
+    umask 077
     awk '/^## / { section = $2 } /^```/ { is_code = !is_code; next } is_code && section == "Archive"' docs/start/install.md |
         sed 's/sudo //g' | env -C /var/tmp bash -ex
     await_ready
