@@ -29,6 +29,11 @@ commit() {
     fi
 }
 
+# `make image` also runs on macOS, whose date has other flags, and whose bash can't format times.
+timestamp() {
+    date -u -d "@$1" +%Y%m%d%H%M%S 2>/dev/null || date -u -r "$1" +%Y%m%d%H%M%S
+}
+
 # Between releases, the time of the commit makes the versions ascend.
 full() {
     local commit secs=$archived_secs
@@ -38,7 +43,7 @@ full() {
         return
     fi
     is_archive || secs=$(git log -1 --format=%ct "${commit%-dirty}" -- 2>/dev/null) || secs=$(date +%s)
-    TZ=UTC printf '%s.%(%Y%m%d%H%M%S)T.g%s\n' "$crate" "$secs" "${commit/-/.}"
+    echo "$crate.$(timestamp "$secs").g${commit/-/.}"
 }
 
 # Operators parse a tag as etcd's version. kubeadm compares the rest by its dotted parts, and ranks
