@@ -114,7 +114,10 @@ spec:
   {{- end }}
   volumeClaimTemplates:
   {{- if .Values.persistence.enabled }}
-    - metadata:
+    {{- /* The API server adds both fields, which Argo CD would report as a difference. */}}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
         annotations: {{ include "sternpost.expanded" (list . .Values.persistence.annotations) }}
       spec:
