@@ -100,8 +100,9 @@ shipped: reference release
 	scripts/shipped.sh $(RELEASE) $(SHIPPED)
 	scripts/smoke.sh $(SHIPPED)/bin/sternpost
 
-platforms: $(if $(BINARY),,deps)
-	$(if $(BINARY),,$(serve))
+platforms:
+	@conformance/platforms/run --check
+	$(if $(BINARY),,$(MAKE) deps && $(serve))
 	conformance/platforms/run $(or $(BINARY),$(BIN)) $(PARTS)
 
 arm64: etcdctl deps
