@@ -1,5 +1,7 @@
 //! Streaming calls. Each message is a line of JSON, `{"result":...}`; an error is the last line,
 //! `{"error":...}`.
+//!
+//! etcd sends a line as one HTTP chunk. Clients such as etcd3gw rely on that, and parse each chunk.
 
 use super::{
     answers::ResponseMessages,
@@ -7,14 +9,18 @@ use super::{
     translator::{CHUNK_BYTES, Translator, framed, page},
     values::JsonValues,
 };
-use crate::actor::Connection;
+use crate::{actor::Connection, memory::ConnectionMemory};
 use axum::body::Body;
+use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, Response};
 use prost::DecodeError;
 use std::{convert::Infallible, sync::Arc};
 use sternpost_protojson::{BufferQueue, Escapes, MessageId, Printer, Route, Schema};
 use tonic::Status;
+
+/// Longer lines are split, because printing them at once would block the thread for long.
+const LINE_CHUNK_BYTES: usize = 16 << 20;
 
 impl Translator {
     /// Executes a method that returns a stream. The HTTP status depends on whether the stream
@@ -45,6 +51,7 @@ impl Translator {
             next: Some(first),
             answers: Some(answers),
             printer: None,
+            account: connection.account.clone(),
         };
         let lines = stream::unfold(lines, |mut lines| async move {
             let part = lines.next().await?;
@@ -75,11 +82,12 @@ struct Lines {
     answers: Option<ResponseMessages>,
     /// The message that is being printed.
     printer: Option<Printer>,
+    account: ConnectionMemory,
 }
 
 impl Lines {
     /// The next line, or the next part of a long one.
-    async fn next(&mut self) -> Option<Result<String, DecodeError>> {
+    async fn next(&mut self) -> Option<Result<Bytes, DecodeError>> {
         let mut part = String::new();
         if self.printer.is_none() {
             let answer = match self.next.take() {
@@ -88,7 +96,7 @@ impl Lines {
                     Ok(answer) => answer,
                     Err(status) => {
                         self.answers = None;
-                        return Some(Ok(errors::line(&status)));
+                        return Some(Ok(errors::line(&status).into()));
                     }
                 },
             };
@@ -96,11 +104,15 @@ impl Lines {
             let schema = self.schema.clone();
             self.printer = Some(Printer::new(schema, self.answer, answer, Escapes::Html));
         }
-        let printed = self.printer.as_mut()?.print(&mut part, CHUNK_BYTES);
+        let chunk_bytes = match self.account.is_short() {
+            true => CHUNK_BYTES,
+            false => LINE_CHUNK_BYTES,
+        };
+        let printed = self.printer.as_mut()?.print(&mut part, chunk_bytes);
         if let Ok(true) = printed {
             part.push_str("}\n");
             self.printer = None;
         }
-        Some(printed.map(|_| part))
+        Some(printed.map(|_| self.account.attach(part.into())))
     }
 }

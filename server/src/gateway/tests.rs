@@ -160,6 +160,28 @@ async fn stream_accepts_requests_while_sending_responses() {
     server.stop().await;
 }
 
+#[tokio::test]
+async fn a_long_watch_response_is_one_chunk() {
+    let server = member().await;
+    let gateway = gateway(&server.services);
+    let value = "AAAA".repeat(100_000);
+    for key in ["YQ==", "Yg=="] {
+        let put = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
+        let response = send_request(&gateway, "/v3/kv/put", put.into()).await;
+        assert_eq!(response.status(), 200);
+    }
+    let create = r#"{"create_request":{"key":"YQ==","range_end":"Yw==","start_revision":2}}"#;
+    let response = send_request(&gateway, "/v3/watch", create.into()).await;
+    let mut chunks = response.into_body().into_data_stream();
+    let mut events = 0;
+    while events < 2 {
+        let chunk = chunks.next().await.unwrap().unwrap();
+        let line: serde_json::Value = serde_json::from_slice(&chunk).unwrap();
+        events += line["result"]["events"].as_array().map_or(0, Vec::len);
+    }
+    server.stop().await;
+}
+
 /// A voter that loses its leader when the `CancellationToken` is cancelled.
 struct LosesLeader(CancellationToken);
 

@@ -1,7 +1,10 @@
 //! WebSocket access to the gateway, for browsers. Each message from the client contains one request
 //! as JSON. Each line of the response is sent as one message.
 
-use super::{translator::Translator, values::json_bytes_max};
+use super::{
+    translator::{CHUNK_BYTES, Translator},
+    values::json_bytes_max,
+};
 use crate::{
     actor::Connection,
     error::ApiError,
@@ -215,7 +218,7 @@ impl WebSocketCall {
         let mut next = Data::Text;
         while let Some(part) = parts.next().await {
             let part = part.map_err(io::Error::other)?;
-            for piece in part.split_inclusive(|byte| *byte == b'\n') {
+            for piece in pieces(&part) {
                 let line = piece.strip_suffix(b"\n");
                 let payload = part.slice_ref(line.unwrap_or(piece));
                 to.feed(frame(next, payload, line.is_some())).await?;
@@ -229,6 +232,13 @@ impl WebSocketCall {
         }
         Ok(())
     }
+}
+
+/// Splits at the ends of lines, and within long ones, because the WebSocket library copies each
+/// frame into a buffer that never shrinks.
+fn pieces(part: &[u8]) -> Vec<&[u8]> {
+    let lines = part.split_inclusive(|byte| *byte == b'\n');
+    lines.flat_map(|line| line.chunks(CHUNK_BYTES)).collect()
 }
 
 fn frame(kind: Data, payload: Bytes, is_last: bool) -> Message {

@@ -71,6 +71,13 @@ async fn fragmented_message_is_reassembled_and_counts_as_memory() {
     server.stop().await;
 }
 
+#[test]
+fn frames_are_short_and_end_with_their_line() {
+    let part = format!("a\n{}\nc", "b".repeat(CHUNK_BYTES + 1));
+    let lengths = pieces(part.as_bytes()).into_iter().map(<[u8]>::len);
+    assert_eq!(Vec::from_iter(lengths), [2, CHUNK_BYTES, 2, 1]);
+}
+
 #[tokio::test]
 async fn a_call_that_ends_closes_its_websocket() {
     let server = gateway::member().await;
