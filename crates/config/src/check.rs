@@ -114,9 +114,11 @@ fn logging(config: &Config) -> Result<(), String> {
 }
 
 fn log_rotation(config: &Config) -> Result<(), String> {
-    if config.enable_log_rotation
-        && (config.log_outputs.len() > 1 || config.log_outputs.iter().any(|one| is_stream(one)))
-    {
+    let outputs = &config.log_outputs;
+    let files = outputs.iter().filter(|it| !is_stream(it)).count();
+    // etcd takes the journal for a file, and accepts several streams without one.
+    let is_console = matches!(&outputs[..], [one] if is_stream(one) && one != "systemd/journal");
+    if config.enable_log_rotation && (files > 1 || is_console) {
         return Err(
             "--log-outputs requires a single file path when --enable-log-rotation is set"
                 .to_owned(),

@@ -104,10 +104,11 @@ const GATES: [(&str, &str); 5] = [
 /// Refused flags, each with the value that leaves the feature off.
 const REFUSED: [(&str, &str); 2] = [("discovery", ""), ("proxy", "off")];
 
-const IGNORED: [&str; 28] = [
+const IGNORED: [&str; 29] = [
     "experimental-txn-mode-write-with-shared-buffer",
     "experimental-backend-bbolt-freelist-type",
     "experimental-enable-v2v3",
+    "next-cluster-version-compatible",
     "discovery-proxy",
     "enable-v2",
     "proxy-failure-wait",
@@ -136,11 +137,12 @@ const IGNORED: [&str; 28] = [
 ];
 
 /// Boolean flags, which can be given without a value.
-const BOOLEANS: [&str; 9] = [
+const BOOLEANS: [&str; 10] = [
     "experimental-memory-mlock",
     "experimental-peer-skip-client-san-verification",
     "experimental-txn-mode-write-with-shared-buffer",
     "experimental-enable-distributed-tracing",
+    "next-cluster-version-compatible",
     "enable-v2",
     "debug",
     "force",

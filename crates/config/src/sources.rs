@@ -11,6 +11,7 @@ use super::{
     help,
     notice::{ConfigMessage, invalid_config},
     suggest,
+    values::Retention,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +53,7 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
         given: BTreeSet::new(),
         notices: Vec::new(),
         gates: Vec::new(),
+        has_empty_compaction_mode: false,
     };
     let mut line = scan(arguments)?;
     if line.contains_key("version") {
@@ -65,12 +67,14 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
         .into_iter()
         .flatten()
         .find(|path| !path.is_empty());
+    let is_file = file.is_some();
     let read = match file {
         Some(path) => reader.file(path),
         None => reader
             .line(line)
             .and_then(|()| reader.environment(environment).map_err(FlagError::Invalid)),
     };
+    reader.settle_compaction(is_file);
     let values = read.and_then(|()| {
         reader
             .config
@@ -192,6 +196,7 @@ pub(super) struct SettingsReader {
     pub(super) notices: Vec<ConfigMessage>,
     /// Feature gates set through deprecated flags, as `Name=true`.
     gates: Vec<String>,
+    has_empty_compaction_mode: bool,
 }
 
 impl SettingsReader {
@@ -291,6 +296,10 @@ impl SettingsReader {
             }
             None => {}
         }
+        if name == "auto-compaction-mode" && value.is_empty() {
+            self.has_empty_compaction_mode = true;
+            return Ok(());
+        }
         // As in etcd, an empty value of these flags leaves the default unchanged.
         let is_kept = name.ends_with("-urls") || name == "auth-token";
         if !(value.is_empty() && is_kept) {
@@ -302,6 +311,26 @@ impl SettingsReader {
         self.given.insert(name.to_owned());
         self.warn(name);
         Ok(())
+    }
+
+    /// etcd 3.4 and 3.5 never compact with an empty mode, which is also their default in a config
+    /// file. Later versions refuse an empty mode, and their default is `periodic`.
+    fn settle_compaction(&mut self, is_file: bool) {
+        if self.config.auto_compaction().is_none() || self.given.contains("auto-compaction-mode") {
+            return;
+        }
+        let retention = &mut self.config.auto_compaction_retention;
+        if self.has_empty_compaction_mode {
+            *retention = Retention::Count(0);
+            self.notices.push(ConfigMessage::new(
+                "--auto-compaction-retention is ignored: --auto-compaction-mode is empty",
+            ));
+        } else if is_file && matches!(retention, Retention::Count(_)) {
+            self.notices.push(ConfigMessage::new(
+                "auto-compaction-retention counts as hours, but etcd 3.4 and 3.5 ignore it in a file \
+                 without auto-compaction-mode: set the mode, or remove the retention to keep all history",
+            ));
+        }
     }
 
     fn warn(&mut self, name: &str) {

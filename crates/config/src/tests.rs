@@ -46,6 +46,7 @@ fn settings_of_other_etcd_versions_are_accepted() {
         ("--logger=capnslog", true),
         ("--discovery-fallback=proxy", true),
         ("--experimental-snapshot-catch-up-entries=9", true),
+        ("--next-cluster-version-compatible", true),
         ("--feature-gates=NonBlockingDefrag=true", false),
         ("--feature-gates=NonBlockingDefrag=false", true),
     ] {
@@ -54,6 +55,37 @@ fn settings_of_other_etcd_versions_are_accepted() {
         let is_named = notices.iter().any(|it| it.text.contains(name));
         assert_eq!(is_named, has_warning, "{flag}");
     }
+}
+
+#[test]
+fn a_rotated_log_may_also_go_to_streams() {
+    let line = |outputs| format!("--enable-log-rotation --log-outputs={outputs}");
+    for outputs in ["stderr,a.log", "stdout,stderr", "systemd/journal"] {
+        config(&line(outputs));
+    }
+    for outputs in ["stdout", "a.log,b.log", "stderr,a.log,b.log"] {
+        assert_eq!(refused(&line(outputs), &[]).0, 1, "{outputs}");
+    }
+}
+
+#[test]
+fn a_file_with_which_etcd_3_5_never_compacted_gets_a_warning() {
+    let hourly = Some(AutoCompaction::Periodic(Duration::from_secs(3600)));
+    for (mode, compaction, has_warning) in [
+        ("auto-compaction-mode: periodic", hourly, false),
+        ("auto-compaction-mode: ''", None, true),
+        ("", hourly, true),
+    ] {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        writeln!(file, "auto-compaction-retention: '1'\n{mode}").unwrap();
+        let loaded = given(&format!("--config-file={}", file.path().display()), &[]).unwrap();
+        assert_eq!(loaded.config.auto_compaction(), compaction, "{mode}");
+        let mut texts = loaded.notices.iter().map(|it| &it.text);
+        let is_named = texts.any(|it| it.contains("auto-compaction-mode"));
+        assert_eq!(is_named, has_warning, "{mode}");
+    }
+    let loaded = given("--name=a --auto-compaction-retention=1", &[]).unwrap();
+    assert!(loaded.notices.is_empty(), "{:?}", loaded.notices);
 }
 
 #[test]
