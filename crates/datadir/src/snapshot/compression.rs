@@ -49,6 +49,7 @@ pub(super) fn expand_up_to(file: File, bytes_max: u64) -> anyhow::Result<File> {
             copy_snapshot(zstd::Decoder::new(file)?, bytes_max)?
         }
         [b'P', b'K', 3, 4] => unzip(file, bytes_max)?,
+        [b'a', b'g', b'e', b'-'] => bail!("the file is encrypted: decrypt it with `age -d`"),
         _ => Some(file),
     };
     expanded.ok_or_else(|| {
@@ -211,6 +212,11 @@ mod tests {
         // The window descriptor: 2 to the power of 10 + 20.
         file[5] = 20 << 3;
         assert!(refusal(&file).contains("128 MiB"));
+    }
+
+    #[test]
+    fn an_encrypted_file_is_not_called_damaged() {
+        assert!(refusal(b"age-encryption.org/v1\n").contains("age -d"));
     }
 
     #[test]
