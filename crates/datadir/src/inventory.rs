@@ -21,6 +21,9 @@ use sternpost_storage::{
 /// The cache for reading a store. Several may be open for a comparison.
 const CACHE_BYTES: usize = 48 << 20;
 
+/// A new ext4 volume already contains this directory.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+
 /// The kind of data in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holding {
@@ -144,10 +147,12 @@ impl Inventory {
 
 /// Fails if a restore into the data directory is running or was interrupted.
 pub(crate) fn check_not_restoring(data_dir: &Path) -> anyhow::Result<()> {
-    if layout::restoring(data_dir).exists() {
+    let staging = layout::restoring(data_dir);
+    if staging.exists() {
         bail!(
-            "a restore into {} has not finished: wait for it, or run it again if it was interrupted",
-            data_dir.display()
+            "a restore into {} has not finished: wait for it, or run it again if it was interrupted; to give it up, delete {}",
+            data_dir.display(),
+            staging.display()
         );
     }
     Ok(())

@@ -8,17 +8,14 @@ use super::{
     first::{initial_identity, nodes},
     ids::restored_cluster_id,
 };
-use crate::inventory::path_error;
+use crate::inventory::{LOST_AND_FOUND, path_error};
 use crate::takeover::placeholder;
 use anyhow::bail;
 use std::{fs, io, path::Path};
 use sternpost_config::Config;
 use sternpost_process::descriptors;
-use sternpost_raft::InitialCluster;
+use sternpost_raft::{Identity, InitialCluster};
 use sternpost_storage::{Compression, Importer, StorageOptions, layout};
-
-/// A new ext4 volume already contains this directory.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directory for temporary files.
 const SCRATCH: &str = "scratch";
@@ -30,19 +27,29 @@ pub fn restore(
     config: &Config,
     fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<(i64, i64)>,
 ) -> anyhow::Result<()> {
-    let (mut identity, members) = initial_identity(config)?;
+    let (identity, members) = initial_identity(config)?;
     check_free(config)?;
     make_dir(&config.data_dir)?;
     let staging = layout::restoring(&config.data_dir);
     make_dir(&staging)?;
     // The rename moves this lock file too, so it becomes the member's lock file.
     let _lock = lock(&staging)?;
-    let state = layout::store(&staging);
-    let scratch = staging.join(SCRATCH);
-    // Remove the files of an interrupted restore.
-    for left in [&state, &layout::log(&staging, None), &scratch] {
-        layout::remove_dir(left).map_err(|error| path_error(left, &error))?;
-    }
+    // An interrupted restore may have left files.
+    clear(&staging)?;
+    let origin = InitialCluster::new(nodes(&members));
+    // `staging` itself stays, so that the member doesn't start empty.
+    build(config, &staging, identity, &origin, fill).inspect_err(|_| drop(clear(&staging)))
+}
+
+/// Writes the store and the log in `staging`, and installs them.
+fn build(
+    config: &Config,
+    staging: &Path,
+    mut identity: Identity,
+    origin: &InitialCluster,
+    fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<(i64, i64)>,
+) -> anyhow::Result<()> {
+    let (state, scratch) = (layout::store(staging), staging.join(SCRATCH));
     make_dir(&state)?;
     make_dir(&scratch)?;
     let storage = StorageOptions {
@@ -54,14 +61,25 @@ pub fn restore(
     let mut store = Importer::create(&storage)?;
     let compactions = fill(&mut store, &scratch)?;
     layout::remove_dir(&scratch).map_err(|error| path_error(&scratch, &error))?;
-    let origin = InitialCluster::new(nodes(&members));
     let digest = store.finish(compactions, InitialCluster::APPLIED, &origin.membership());
     identity.cluster_id = restored_cluster_id(identity.cluster_id, digest?);
-    let wal = layout::log(&staging, Some(&config.wal_dir));
+    let wal = layout::log(staging, Some(&config.wal_dir));
     make_dir(&wal)?;
     origin.make_log(&wal, identity)?;
-    placeholder::install(&staging, &wal);
-    install(config, &staging, &wal).map_err(|error| path_error(&config.data_dir, &error))
+    placeholder::install(staging, &wal);
+    install(config, staging, &wal).map_err(|error| path_error(&config.data_dir, &error))
+}
+
+/// Removes the data of an unfinished restore.
+fn clear(staging: &Path) -> anyhow::Result<()> {
+    let parts = [
+        layout::store(staging),
+        layout::log(staging, None),
+        staging.join(SCRATCH),
+    ];
+    parts
+        .iter()
+        .try_for_each(|it| layout::remove_dir(it).map_err(|error| path_error(it, &error)))
 }
 
 /// Refuses to restore over existing data.
@@ -119,7 +137,11 @@ mod tests {
         let cut_off = restore(&config, |_, _| Err(anyhow!("the file is damaged")));
         assert_eq!(cut_off.unwrap_err().to_string(), "the file is damaged");
         let refused = DataDir::open(&config).unwrap_err().to_string();
-        assert!(refused.contains("has not finished"), "{refused}");
+        let staging = layout::restoring(&config.data_dir);
+        let way_out = format!("delete {}", staging.display());
+        assert!(refused.ends_with(&way_out), "{refused}");
+        let left = fs::read_dir(&staging).unwrap().map(|it| it.unwrap().path());
+        assert_eq!(Vec::from_iter(left), [layout::lock(&staging)]);
         assert!(!config.data_dir.join("member").exists());
 
         restore(&config, |_, _| Ok((-1, -1))).unwrap();
