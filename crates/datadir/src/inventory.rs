@@ -145,6 +145,31 @@ impl Inventory {
     }
 }
 
+/// Fails if a directory without data has subdirectories in which an operator may expect some.
+pub fn check_vacant(dir: &Path) -> anyhow::Result<()> {
+    let own = [
+        layout::member,
+        layout::retired,
+        layout::unfinished,
+        layout::restoring,
+        layout::staged_restore,
+    ]
+    .map(|path| path(dir));
+    for entry in fs::read_dir(dir).map_err(|error| path_error(dir, &error))? {
+        let entry = entry.map_err(|error| path_error(dir, &error))?;
+        let (name, path) = (entry.file_name(), entry.path());
+        let is_of_volume = name == LOST_AND_FOUND || name.as_encoded_bytes().starts_with(b".");
+        if path.is_dir() && !is_of_volume && !own.contains(&path) {
+            bail!(
+                "{} is not a data directory, but {} may contain one: name the directory that has `member`, pass backups as --backup-url, or leave it out",
+                dir.display(),
+                path.display()
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Fails if a restore into the data directory is running or was interrupted.
 pub(crate) fn check_not_restoring(data_dir: &Path) -> anyhow::Result<()> {
     let staging = layout::restoring(data_dir);
@@ -182,4 +207,22 @@ fn readable_bytes(dir: &Path) -> anyhow::Result<u64> {
         found => Ok(found.map_or(0, |it| it.len())),
     };
     paths.filter(|path| path.is_file()).map(size).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_root_of_a_disk_is_not_taken_for_an_empty_data_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in [LOST_AND_FOUND, ".snapshot", "member/wal", "retired"] {
+            fs::create_dir_all(dir.path().join(name)).unwrap();
+        }
+        fs::write(dir.path().join("README"), "").unwrap();
+        check_vacant(dir.path()).unwrap();
+        fs::create_dir_all(dir.path().join("var/lib/etcd/member")).unwrap();
+        let refused = check_vacant(dir.path()).unwrap_err().to_string();
+        assert!(refused.contains("/var may contain one"), "{refused}");
+    }
 }

@@ -123,3 +123,44 @@ fn check_says_when_a_compaction_may_hide_a_fork() {
         "has compacted the revisions of copy",
     );
 }
+
+#[test]
+fn check_sees_a_fork_although_the_older_copy_has_compacted_it() {
+    let mut site = Site::new(1);
+    site.start_all();
+    site.write(0);
+    let (copy, shared) = (site.hosts.path("copy"), site.revision);
+    site.hosts.copy_volume(0, &copy);
+    site.write_value(0, "only before the revert");
+    let (revision, endpoint) = (site.revision, site.hosts.endpoint(0));
+    let compacted = site.shell(&format!(
+        "etcdctl compact {revision} --endpoints {endpoint} --dial-timeout 60s --command-timeout 60s"
+    ));
+    assert_eq!(compacted.code, 0, "{compacted:?}");
+    site.hosts.stop(0);
+    site.shell("mv volume0 older && mv copy volume0");
+    site.revision = shared;
+    site.start_all();
+    (0..5).for_each(|_| site.write(0));
+    site.hosts.stop(0);
+    says(&site, "sternpost check older volume0", "several histories");
+}
+
+#[test]
+fn check_continues_one_store_with_the_log_of_another_directory() {
+    let mut site = Site::new(1);
+    site.start_all();
+    (0..2).for_each(|_| site.write(0));
+    site.hosts.stop(0);
+    copy_dir(&site.hosts.volume(0), &site.hosts.path("copy"));
+    site.start_all();
+    (0..2).for_each(|_| site.write(0));
+    site.hosts.kill(0);
+    damage_entry(&site.hosts.volume(0), &site.written[0]);
+    site.shell("mv volume0 newer && rm -r newer/member/state");
+    let pair = "sternpost check copy --wal-dir newer/member/wal --restore";
+    let printed = says(&site, "sternpost check copy newer", pair);
+    assert!(!printed.contains("quorum is intact"), "{printed}");
+    site.follow(&site.shell(pair).errors);
+    site.assert_keys(0);
+}

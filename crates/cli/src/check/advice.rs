@@ -8,7 +8,7 @@ use chrono::Utc;
 use std::cmp::Reverse;
 use sternpost_backup::{format_time, unused_revision};
 use sternpost_proto::internal::MemberRecord;
-use sternpost_storage::{LogMark, layout};
+use sternpost_storage::layout;
 
 /// The source with the newest data, among others that it contains.
 pub struct Advice<'a> {
@@ -86,8 +86,12 @@ pub fn replacement(id: u64, member: Option<&MemberRecord>) -> String {
     } else {
         format!("{id:x}")
     };
+    let role = match member.is_some_and(|it| it.is_learner) {
+        true => " --learner",
+        false => "",
+    };
     format!(
-        "  etcdctl member remove {id}\n  etcdctl member add {name} --peer-urls {urls}\n  start {name} on an empty directory\n"
+        "  etcdctl member remove {id}\n  etcdctl member add {name}{role} --peer-urls {urls}\n  start {name} on an empty directory\n"
     )
 }
 
@@ -134,7 +138,8 @@ impl<'a> Advice<'a> {
         if self.voters.len() == 1 && (id == 0 || id == self.voters[0].0) {
             return None;
         }
-        let member = self.voters.iter().find(|it| it.0 == id).map(|it| it.1);
+        let mut members = self.newest.history.view.iter().flat_map(|it| it.members());
+        let member = members.find(|it| it.0.0 == id).map(|it| &it.1);
         let first = match self.newest.can_start() {
             true => "The member can start on this data.\n".to_owned(),
             false => format!(
@@ -149,22 +154,11 @@ impl<'a> Advice<'a> {
 
     /// The order in which the members start, if a quorum of them is sure to keep the newest data.
     pub fn restart(&self) -> Option<String> {
-        let newest = &self.newest.history;
-        let last = LogMark {
-            term: newest.term?,
-            index: newest.last.index,
-        };
+        let newest = self.newest.directory.map(|_| &self.newest.history)?;
         let related = self
             .all
             .iter()
             .filter(|it| it.history.timeline() == newest.timeline());
-        // Clients may have seen the revisions of entries that are damaged now.
-        if related
-            .clone()
-            .any(|it| it.directory.and_then(|it| it.data().last_logged) > Some(last))
-        {
-            return None;
-        }
         let position = |it: &Source<'_>| Reverse((it.history.term, it.history.last.index));
         let (mut intact, mut lost) = (Vec::new(), String::new());
         for &(id, member) in &self.voters {
@@ -248,4 +242,21 @@ fn starts(members: &[(&Source<'_>, &MemberRecord)]) -> String {
         format!("  start {} on {}\n", quote(&member.name), source.for_check)
     });
     lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_is_replaced_by_a_learner() {
+        for is_learner in [false, true] {
+            let member = MemberRecord {
+                is_learner,
+                ..MemberRecord::default()
+            };
+            let commands = replacement(1, Some(&member));
+            assert_eq!(commands.contains(" --learner "), is_learner, "{commands}");
+        }
+    }
 }

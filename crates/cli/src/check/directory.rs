@@ -6,7 +6,7 @@ use sternpost_datadir::inventory::{Examined, Inventory};
 use sternpost_proto::etcdserverpb::AlarmType;
 use sternpost_raft::{Identity, Inspected};
 use sternpost_storage::{
-    MemberId, ReadView,
+    LogMark, MemberId, ReadView,
     error::ADVICE,
     layout::{self, Marker},
 };
@@ -70,6 +70,13 @@ impl Directory {
             member_id: 0,
             cluster_id: 0,
         })
+    }
+
+    /// The last entry of the log, if damage keeps the state from reaching it.
+    pub fn unapplied_end(&self) -> Option<LogMark> {
+        let data = self.data();
+        let applied = data.state.as_ref().and_then(|it| it.view.applied());
+        data.last_logged.filter(|last| Some(*last) > applied)
     }
 
     /// Whether the log is outside its default place.

@@ -101,19 +101,24 @@ impl History {
         Some(branch[0].parent_revision)
     }
 
-    /// Whether this copy has a change at or shortly before `revision` that `other` never made. The
-    /// current versions of keys show that even after a compaction.
+    /// Whether either copy has a change at or shortly before `revision` that the other never made.
     fn has_other_changes(&self, other: &Self, revision: i64) -> bool {
         let (Some(own), Some(theirs)) = (&self.view, &other.view) else {
             return false;
         };
-        let after = (revision - COMPARED_REVISIONS)
-            .max(theirs.compact_revision())
-            .max(0);
-        let [own, theirs] = [own, theirs].map(|view| changes(view, after + 1..=revision));
-        own.zip(theirs)
-            .is_none_or(|(own, theirs)| !own.is_subset(&theirs))
+        !has_changes_of(own, theirs, revision) || !has_changes_of(theirs, own, revision)
     }
+}
+
+/// Whether `whole` has the last changes up to `revision` that `part` has. The current versions of
+/// keys remain even if `part` has compacted these revisions.
+fn has_changes_of(whole: &Arc<ReadView>, part: &Arc<ReadView>, revision: i64) -> bool {
+    let after = (revision - COMPARED_REVISIONS)
+        .max(whole.compact_revision())
+        .max(0);
+    let [whole, part] = [whole, part].map(|view| changes(view, after + 1..=revision));
+    part.zip(whole)
+        .is_some_and(|(part, whole)| part.is_subset(&whole))
 }
 
 /// The hashes of the history's rows in a range of revisions; `None` if they can't be read.

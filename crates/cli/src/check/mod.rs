@@ -5,6 +5,7 @@ mod advice;
 mod directory;
 mod history;
 mod source;
+mod stranded;
 
 pub use directory::Directory;
 
@@ -18,7 +19,7 @@ use clap::Args;
 use source::{Source, id_field};
 use std::path::{Path, PathBuf};
 use sternpost_backup::{Keys, Location, lineage};
-use sternpost_datadir::inventory::{Holding, Inventory};
+use sternpost_datadir::inventory::{Holding, Inventory, check_vacant};
 use sternpost_storage::layout;
 
 /// The doctor's advice about a stopped member.
@@ -89,13 +90,18 @@ impl Check {
             [only] => {
                 let advice = Advice::new(only, &sources);
                 advice.warn_of_unverified();
+                let stranded = stranded::find(&only.history, &directories);
+                // Clients may have seen the revisions of the stranded entries.
+                let may_restart = !self.restore && stranded.is_empty();
                 let steps = advice.for_one_of_several().filter(|_| is_single);
-                let steps = steps.or_else(|| advice.restart().filter(|_| !self.restore));
+                let steps = steps.or_else(|| advice.restart().filter(|_| may_restart));
                 let verdict = if is_single { "The" } else { "The newest" };
+                let describe = |it| stranded::describe(it, &only.history, &sources);
                 format!(
-                    "{verdict} data is in {}, at revision {}.\n{}",
+                    "{verdict} data is in {}, at revision {}.\n{}{}",
                     only.name,
                     only.history.last.revision,
+                    String::from_iter(stranded.into_iter().map(describe)),
                     steps.unwrap_or_else(|| advice.restore(known))
                 )
             }
@@ -143,7 +149,10 @@ impl Check {
             }
             match is_single || Inventory::find(dir, wal)?.holding != Holding::Nothing {
                 true => all.push(read(dir, wal)?),
-                false => eprintln!("{} contains no data", dir.display()),
+                false => {
+                    check_vacant(dir)?;
+                    eprintln!("{} contains no data", dir.display());
+                }
             }
         }
         Ok(all)
