@@ -90,6 +90,7 @@ impl Rates {
 
     /// Counts a waiting request, unless its four backlogs add up to `max`. So a lane can take a quarter
     /// of `max`, a client a third and a rate half, and each leaves room for the others.
+    /// A client's first request always gets a place.
     fn join(&self, path: [u64; 3], weight: u64, max: u64) -> Option<impl Drop> {
         let add = move |change: u64| {
             let mut backlogs = self.backlogs.lock();
@@ -102,7 +103,7 @@ impl Rates {
         };
         let [all, rate, client, lane] = add(weight);
         let place = guard((), move |()| _ = add(weight.wrapping_neg()));
-        (rate == 0 || all + rate + client + lane < max).then_some(place)
+        (client == 0 || all + rate + client + lane < max).then_some(place)
     }
 }
 
@@ -303,9 +304,10 @@ mod tests {
         assert_eq!((3..100).map(|lane| fill([1, 1, lane])).sum::<usize>(), 25);
         assert_eq!(fill([1, 2, 1]), 100);
         assert_eq!(
-            (3..100).map(|client| fill([1, client, 1])).sum::<usize>(),
+            (3..10).map(|client| fill([1, client, 1])).sum::<usize>(),
             100
         );
+        assert_eq!(fill([1, 10, 1]), 1, "a calm client is refused");
         assert_eq!(fill([2, 1, 1]), 150);
         drop(places);
         assert!(rates.backlogs.lock().is_empty());
