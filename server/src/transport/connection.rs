@@ -163,14 +163,15 @@ async fn serve_http2(
         }
         let _ = stop.send(());
     });
+    let responses = http2::Responses::new(streams);
     let serving =
-        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &streams, cx));
+        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &responses, cx));
     if let Either::Right((ended, _)) = select(stopped, serving).await {
         return Ok(ended?);
     }
     if !stops.is_cut() {
         connection.graceful_shutdown();
-        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &streams, cx))
+        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &responses, cx))
             .await?;
     }
     Ok(())

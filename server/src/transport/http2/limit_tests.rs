@@ -5,15 +5,19 @@ use super::{
     incoming::UNMERGED_MAX,
     tests::{SETTINGS, Server, open, until_idle},
 };
-use crate::transport::{
-    backpressure::UNANSWERED_MAX,
-    filter::PREFACE,
-    frame::{END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED},
+use crate::{
+    memory::{CALL_BYTES, Use},
+    transport::{
+        backpressure::UNANSWERED_MAX,
+        filter::PREFACE,
+        frame::{END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED},
+        watchdog::STALL_TIME,
+    },
 };
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 const DATA: u8 = 0;
@@ -193,4 +197,31 @@ async fn a_client_is_heard_during_an_endless_response() {
         client.receive(DATA, 3).await;
     }
     client.assert_echo().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_waits_for_its_turn_on_a_slow_link_is_not_stalled() {
+    let mut client = Client::connect().await;
+    // Stream 3 uses up its own window, and that of the connection.
+    client.send(&[&post(3, "/endless")]).await;
+    let mut window = 65_535;
+    while window > 0 {
+        window -= client.receive(DATA, 3).await.len();
+    }
+    let readers = [5, 7, 9, 11, 13, 15, 17];
+    for stream in readers {
+        client.send(&[&post(stream, "/endless")]).await;
+        until_idle().await;
+    }
+    let stalled = |client: &Client| client.server.account.bytes(Use::Stalled) / CALL_BYTES;
+    let update = frame(WINDOW_UPDATE, 0, 0, &1000_u32.to_be_bytes());
+    for stream in readers.repeat(2) {
+        sleep(STALL_TIME / 3).await;
+        assert!(stalled(&client) <= 1, "before the turn of {stream}");
+        client.send(&[&update]).await;
+        client.receive(DATA, stream).await;
+    }
+    assert_eq!(stalled(&client), 1);
+    sleep(2 * STALL_TIME).await;
+    assert_eq!(stalled(&client), 1 + readers.len());
 }

@@ -7,6 +7,7 @@
 mod incoming;
 mod keepalive;
 mod stream;
+mod window_line;
 
 pub(super) use incoming::Bodies;
 pub(super) use keepalive::until_unresponsive;
@@ -18,10 +19,14 @@ use super::{
 use crate::listener_service::ConnectionService;
 use bytes::Bytes;
 use h2::server::{Builder, Connection, Handshake};
-use std::task::{Context, Poll, ready};
+use std::{
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 use sternpost_executor::Spawner;
 use stream::respond;
 use tokio::io::{AsyncRead, AsyncWrite};
+use window_line::WindowLine;
 
 /// HTTP/2 flow control window of a stream, large enough to send the largest value in one round trip.
 const STREAM_WINDOW_BYTES: u32 = 1600 << 10;
@@ -33,6 +38,19 @@ const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
 const RESETS_MAX: usize = 4096;
 /// A response body is not polled further while h2 holds this much of its data.
 const SEND_BUFFER_BYTES: usize = 400 << 10;
+
+/// Runs the responses of one connection.
+pub(super) struct Responses {
+    streams: Spawner,
+    line: Arc<WindowLine>,
+}
+
+impl Responses {
+    pub(super) fn new(streams: Spawner) -> Self {
+        let line = Arc::default();
+        Self { streams, line }
+    }
+}
 
 /// Starts a connection.
 pub(super) fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
@@ -60,7 +78,7 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S, Bytes>,
     bodies: &mut Bodies,
     service: &ConnectionService,
-    streams: &Spawner,
+    responses: &Responses,
     cx: &mut Context<'_>,
 ) -> Poll<Result<(), h2::Error>> {
     loop {
@@ -72,9 +90,9 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
             connection.graceful_shutdown();
         }
         let response = service.answer(request.map(|stream| bodies.add(stream)));
-        let account = service.account().clone();
-        streams.spawn(async move {
-            if let Err(error) = respond(response, reply, account).await {
+        let (account, line) = (service.account().clone(), responses.line.clone());
+        responses.streams.spawn(async move {
+            if let Err(error) = respond(response, reply, account, line).await {
                 tracing::debug!(%error, "stream ended");
             }
         });

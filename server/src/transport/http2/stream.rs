@@ -5,10 +5,10 @@
 //! which cancels the call. h2 gets no data without a window for it, so this module sees when a client
 //! stops reading, and can release the response.
 
+use super::window_line::WindowLine;
 use crate::{
     memory::ConnectionMemory,
     rpc::{ResponseBody, ResponseFuture},
-    transport::watchdog::STALL_TIME,
 };
 use axum::BoxError;
 use bytes::Bytes;
@@ -19,9 +19,9 @@ use http_body::Body;
 use std::{
     future::poll_fn,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
-use tokio::time::sleep;
 
 /// A stream asks for this much of the connection's window at a time, so that all streams progress.
 const WINDOW_STEP_BYTES: usize = 128 << 10;
@@ -31,6 +31,7 @@ pub async fn respond(
     mut response: ResponseFuture,
     mut reply: SendResponse<Bytes>,
     account: ConnectionMemory,
+    line: Arc<WindowLine>,
 ) -> Result<(), BoxError> {
     let head = poll_fn(|cx| match response.as_mut().poll(cx) {
         Poll::Ready(response) => Poll::Ready(send_head(response, &mut reply)),
@@ -40,7 +41,7 @@ pub async fn respond(
         return Ok(());
     };
     drop(response);
-    let sent = poll_fn(|cx| outgoing.poll_send(&account, cx)).await;
+    let sent = poll_fn(|cx| outgoing.poll_send(&account, &line, cx)).await;
     // Go clients resume their watches after this code.
     sent.inspect_err(|_| reply.send_reset(Reason::INTERNAL_ERROR))
 }
@@ -70,23 +71,26 @@ struct OutgoingBody {
     stream: SendStream<Bytes>,
     /// Data of `body` that waits for the client's window.
     data: Option<Bytes>,
-    /// Runs while `data` makes no progress, and completes when the watchdog ends the stream.
-    stall: Option<BoxFuture<'static, ()>>,
+    /// While `data` waits: its place in the line, and a future that completes when the watchdog ends
+    /// the stream.
+    stall: Option<(u64, BoxFuture<'static, ()>)>,
 }
 
 impl OutgoingBody {
     fn poll_send(
         &mut self,
         account: &ConnectionMemory,
+        line: &Arc<WindowLine>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), BoxError>> {
-        if let ended @ Poll::Ready(_) = self.poll_frames(cx) {
+        if let ended @ Poll::Ready(_) = self.poll_frames(line, cx) {
             return ended;
         }
         if self.data.is_some() {
-            let stall = self
-                .stall
-                .get_or_insert_with(|| Box::pin(stall(account.clone())));
+            let (_, stall) = self.stall.get_or_insert_with(|| {
+                let place = line.join();
+                (place, Box::pin(stall(account.clone(), line.clone(), place)))
+            });
             if stall.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Err("the client doesn't read, and memory is short".into()));
             }
@@ -94,11 +98,17 @@ impl OutgoingBody {
         self.stream.poll_reset(cx).map(as_error)
     }
 
-    fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+    fn poll_frames(
+        &mut self,
+        line: &WindowLine,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), BoxError>> {
         loop {
             while let Some(data) = &mut self.data {
                 let part = data.split_to(ready!(poll_window(&mut self.stream, data.len(), cx))?);
-                self.stall = None;
+                if let Some((place, _)) = self.stall.take() {
+                    line.serve(place);
+                }
                 let is_last =
                     self.data.take_if(|it| it.is_empty()).is_some() && self.body.is_end_stream();
                 // Clients that use h2 tolerate only a few empty frames on a connection.
@@ -135,8 +145,8 @@ fn poll_window(
     }
 }
 
-async fn stall(account: ConnectionMemory) {
-    sleep(STALL_TIME).await;
+async fn stall(account: ConnectionMemory, line: Arc<WindowLine>, place: u64) {
+    line.until_stalled(place).await;
     account.stall().await;
 }
 

@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     actor,
     listener_service::ListenerService,
+    memory::{ConnectionMemory, MemoryPool},
     transport::{
         connection::{StopTokens, serve},
         filter::PREFACE,
@@ -43,6 +44,7 @@ const PIECE: &[u8] = &[7; 10_000];
 /// The server's side of one connection.
 pub(super) struct Server {
     pub task: JoinHandle<()>,
+    pub account: ConnectionMemory,
     stopping: CancellationToken,
     /// The bytes that `/endless` has produced.
     produced: Arc<AtomicUsize>,
@@ -87,7 +89,11 @@ pub(super) fn open() -> (Server, DuplexStream) {
     let (client, socket) = duplex(64 << 10);
     let (produced, dropped) = (Arc::default(), CancellationToken::new());
     let service = ListenerService::router(pages(Arc::clone(&produced), dropped.clone()));
-    let service = service.for_connection(actor::Connection::default());
+    let account = MemoryPool::new(1 << 30).account();
+    let service = service.for_connection(actor::Connection {
+        account: account.clone(),
+        ..Default::default()
+    });
     let limits = Limits {
         streams_max: 10,
         keepalive_interval: Some(INTERVAL),
@@ -103,6 +109,7 @@ pub(super) fn open() -> (Server, DuplexStream) {
     (
         Server {
             task,
+            account,
             stopping,
             produced,
             dropped,
