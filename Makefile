@@ -170,7 +170,7 @@ planted: deps reference
 	scripts/planted.sh
 
 sim: deps
-	SEEDS=$(SEED) STERNPOST_SIMULATE_SHOW=1 cargo test --locked -q -p sternpost-raft --test sim -- --nocapture --exact seeds_keep_every_promise
+	STERNPOST_SEEDS=$(SEED) STERNPOST_TRACE=1 cargo test --locked -q -p sternpost-raft --test sim -- --nocapture --exact seeds_keep_every_promise
 
 fuzz: deps
 	scripts/fuzz.sh
@@ -186,5 +186,5 @@ measure: reference optimised
 
 instructions: build release
 	for build in $(BIN) $(RELEASE); do \
-		STERNPOST_BIN=$$build STERNPOST_INSTRUCTIONS=write cargo test --locked -q --workspace $(TESTING) --test limits instructions:: -- --nocapture || exit; \
+		STERNPOST_BIN=$$build UPDATE=1 cargo test --locked -q --workspace $(TESTING) --test limits instructions:: -- --nocapture || exit; \
 	done

@@ -17,7 +17,7 @@ fi
 export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/mutants
 mkdir -p "$CARGO_TARGET_DIR"
 # Fewer random cases for each change, since there are so many runs.
-export STERNPOST_CASES=${STERNPOST_CASES:-30} PROPTEST_CASES=${PROPTEST_CASES:-30}
+export PROPTEST_CASES=${PROPTEST_CASES:-30}
 # Lets the test programs accept --fail-fast, without affecting the compiler.
 host=$(rustc --print host-tuple | tr 'a-z-' 'A-Z_')
 export "CARGO_TARGET_${host}_RUNNER=env RUSTC_BOOTSTRAP=1"

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
 # Builds the previous release from git, once, and prints the path of its binary. The tests of
-# upgrades read that path from STERNPOST_PREVIOUS_BIN. An argument, or
-# STERNPOST_PREVIOUS_COMMIT, selects another commit.
+# upgrades read that path from STERNPOST_PREVIOUS_BIN. An argument selects another commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-previous=${STERNPOST_PREVIOUS_COMMIT:-628a3ba9}
+previous=628a3ba9
 # `--chart DIR [COMMIT]` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
     git archive "${3:-$previous}" deploy | tar -x -C "$2"

@@ -11,6 +11,8 @@
 //! let health = target.get("/health");            // plain HTTP
 //! ```
 //!
+//! A test states its quick and its full size with [`size`], and its seeds with [`seeds`].
+//!
 //! Servers and clients:
 //!
 //! * [`target`]: a single server under test (Sternpost, the reference etcd or a given endpoint);
@@ -87,3 +89,4 @@ pub mod work;
 pub use sternpost_harness::{
     binaries, cgroup, http, modes, network, port, preload, process, skip, tls, usage, volume, wait,
 };
+pub use sternpost_size::{given_seeds, repeat_with, seed, seeds, size};

@@ -2,15 +2,15 @@
 //! the clients of [`crate::robustness`] run.
 //!
 //! The promise: histories are linearizable, watches have no gap, leases survive, all members have
-//! the same HashKV, and writes pause for at most `STERNPOST_PAUSE_MS` (default 10,000, for a busy
-//! machine).
+//! the same HashKV, and writes pause for at most two seconds. The quick size allows ten, for a busy
+//! machine.
 
 use crate::cluster::member::MEMBERS_MAX;
 use crate::cluster::steady::SteadyLoad;
 use crate::cluster::{Addresses, Cluster, Plan, START_LIMIT};
 use crate::environment::security::{ROOT, Security};
-use crate::ledger::restarts::number;
 use crate::robustness::{clients::Clients, linearizable, record::Record, verdict::judge};
+use crate::size;
 use crate::target::Kind;
 use crate::tls::{authority::Subject, pki::Pki};
 use crate::{binaries, wait};
@@ -225,7 +225,7 @@ impl Replacement {
         if let Err(wrong) = judge(&record, wrong, &linearizable::build(), dir.path()) {
             panic!("{wrong:#?}, history kept in {}", dir.keep().display());
         }
-        let limit = Duration::from_millis(number("STERNPOST_PAUSE_MS", 10_000));
+        let limit = Duration::from_secs(size(10, 2));
         assert!(pause <= limit, "writes paused for {pause:?}");
         pause
     }

@@ -1,14 +1,12 @@
 //! Runs the fuzz targets on their corpus. Then runs them on randomly damaged copies of the corpus
 //! and of the commands in the golden scripts.
-//!
-//! `STERNPOST_CASES` sets the number of damaged inputs.
 
 use proptest::{
     prelude::{Strategy, any},
     sample::Index,
     test_runner::{Config, TestRunner},
 };
-use std::{env, fs, path::PathBuf};
+use std::{fs, path::PathBuf};
 use sternpost_storage::testing::{
     fuzz::{commands_input, fuzz_commands, fuzz_rows},
     fuzz_import::fuzz_import,
@@ -16,6 +14,7 @@ use sternpost_storage::testing::{
     script::{Step, parse},
 };
 
+/// The number of damaged inputs.
 const CASES: u32 = 2000;
 
 fn files(directory: &str) -> Vec<PathBuf> {
@@ -83,12 +82,8 @@ fn damaged(inputs: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
 
 fn replay(inputs: Vec<Vec<u8>>, fuzz: fn(&[u8])) {
     inputs.iter().for_each(|input| fuzz(input));
-    let cases = env::var("STERNPOST_CASES").ok();
-    let cases = cases.map_or(CASES, |cases| {
-        cases.parse().expect("STERNPOST_CASES is a number")
-    });
     let config = Config {
-        cases,
+        cases: CASES,
         failure_persistence: None,
         ..Config::default()
     };

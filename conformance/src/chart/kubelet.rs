@@ -119,9 +119,7 @@ impl Kubelet {
 
     fn mounts<'a>(&self, spec: &'a Value, pod: &str, user: u32) -> Vec<(PathBuf, &'a str)> {
         let server = match spec["containers"][0]["image"] == "sternpost:previous" {
-            true => std::env::var_os("STERNPOST_PREVIOUS_BIN")
-                .expect("STERNPOST_PREVIOUS_BIN is the output of scripts/previous-release.sh")
-                .into(),
+            true => binaries::previous_release(),
             false => binaries::sternpost(),
         };
         let mut mounts = vec![

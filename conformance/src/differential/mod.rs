@@ -65,9 +65,8 @@ impl Difference {
         let _ = writeln!(text, "--- {other} returns:\n{}", truncated(&right));
         let _ = write!(
             text,
-            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test compat -- --nocapture --include-ignored {}",
-            self.seed,
-            self.number + 1,
+            "--- {} cargo test -p sternpost-conformance --test compat -- --nocapture --include-ignored {}",
+            crate::repeat_with(&[self.seed]),
             self.test
         );
         text

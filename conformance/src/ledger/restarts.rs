@@ -1,12 +1,9 @@
 //! Measures the duration of restarts.
 
+use crate::size;
 use crate::usage::cpu_secs;
 use std::fmt;
 use std::time::Duration;
-
-/// Default time limit for a restart, which allows for a busy machine. `STERNPOST_RESTART_MS` sets a
-/// stricter one.
-const LIMIT_MS: u64 = 20_000;
 
 /// How long each restart took, from exec until the server was healthy.
 #[derive(Default)]
@@ -23,12 +20,12 @@ impl Restarts {
         self.cpu.push(Duration::from_secs_f64(cpu_secs(pid)));
     }
 
-    /// Checks all restarts against `STERNPOST_RESTART_MS` (default: 20000).
+    /// Checks all restarts against a time limit. The quick size allows for a busy machine.
     ///
     /// # Panics
     /// When a restart took longer.
     pub fn assert_quick(&self) {
-        let limit = Duration::from_millis(number("STERNPOST_RESTART_MS", LIMIT_MS));
+        let limit = Duration::from_secs(size(20, 1));
         let longest = self.took.iter().max().copied().unwrap_or_default();
         assert!(longest <= limit, "a restart took {longest:?}");
     }
@@ -45,19 +42,5 @@ impl fmt::Display for Restarts {
             write!(f, ", {what}median {median:?}, longest {longest:?}")?;
         }
         Ok(())
-    }
-}
-
-/// Reads a number from an environment variable.
-///
-/// # Panics
-/// When the variable is not a number.
-#[must_use]
-pub fn number(variable: &str, default: u64) -> u64 {
-    match std::env::var(variable) {
-        Ok(text) => text
-            .parse()
-            .unwrap_or_else(|_| panic!("{variable} must be a number")),
-        Err(_) => default,
     }
 }

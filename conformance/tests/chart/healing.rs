@@ -31,10 +31,10 @@ pub fn roll_back_volume(
 fn an_empty_or_older_volume_heals() {
     with_release("", |set, ledger| {
         let mut longest = Duration::ZERO;
-        for (round, mut random) in rounds(60) {
+        for (seed, mut random) in rounds(60) {
             let pod = random.random_range(0..3);
-            match round % 2 {
-                0 => set.wipe(pod),
+            match seed % 2 {
+                1 => set.wipe(pod),
                 _ => roll_back_volume(set, pod, |set| drop(ledger.check(set))),
             }
             let begun = Instant::now();

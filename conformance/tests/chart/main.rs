@@ -1,6 +1,4 @@
 //! The chart's pods form, scale, heal and recover their cluster, under load.
-//!
-//! `STERNPOST_CHART_PERCENT` (default 3) sets the percentage of each scenario's rounds to run.
 
 mod conflicts;
 mod healing;
@@ -13,18 +11,14 @@ mod values;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::time::Duration;
 use sternpost_conformance::chart::{Ledger, StatefulSet};
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::seeds;
 
-/// The rounds of a scenario, each with a separate random number generator. `full` is the number of
-/// rounds when `STERNPOST_CHART_PERCENT` is 100.
+/// The rounds of a scenario, each with its seed and a generator from that seed. `full` is the number
+/// of rounds at full size, and the quick size has 3 % of them.
 fn rounds(full: u64) -> impl Iterator<Item = (u64, StdRng)> {
-    let count = (full * number("STERNPOST_CHART_PERCENT", 3)).div_ceil(100);
-    (0..count).map(|round| {
-        (
-            round,
-            StdRng::seed_from_u64(number("STERNPOST_SEED", 1) + round),
-        )
-    })
+    let quick = (full * 3).div_ceil(100);
+    let seeds = seeds(&format!("1-{quick}"), &format!("1-{full}")).into_iter();
+    seeds.map(|seed| (seed, StdRng::seed_from_u64(seed)))
 }
 
 fn up_to(millis: u64, random: &mut StdRng) -> Duration {

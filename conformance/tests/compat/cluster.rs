@@ -8,11 +8,11 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::failover::FailoverTimes;
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
 use sternpost_conformance::environment::{Condition, Environment};
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::network::{Network, links::Rule};
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_conformance::work::fill::fill;
+use sternpost_conformance::{seed, size};
 use sternpost_proto::etcdserverpb as pb;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Status, Streaming};
@@ -20,10 +20,8 @@ use tonic::{Request, Status, Streaming};
 /// The seed from which the first test draws its environment (the operating conditions of its
 /// servers). The following tests use the next seeds.
 const SEED: u64 = 21;
-/// The default number of leader kills. Failover times are compared with etcd's only if there are at
-/// least `FAILOVERS_LONG` kills.
-const FAILOVERS: u64 = 3;
-const FAILOVERS_LONG: u64 = 20;
+/// Chance decides the failover times of fewer rounds.
+const COMPARED_ROUNDS_MIN: u64 = 20;
 /// How much slower than etcd a failover may be, to allow for scheduling noise.
 const MARGIN: Duration = Duration::from_millis(100);
 /// Client timeout. A member without a quorum rejects writes after five seconds and two election
@@ -35,16 +33,15 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(15);
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 /// etcd accepts membership changes once all members have been connected for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
-/// Number of keys that a new learner has to receive, and the time limit for its promotion.
-const LEARNER_KEYS: u64 = 20_000;
+/// The time limit for a new learner's promotion.
 const VOTES_WITHIN: Duration = Duration::from_secs(300);
 
-/// Kills the leaders of an etcd cluster and a Sternpost cluster in turn, `STERNPOST_FAILOVERS`
-/// times each.
+/// Kills the leaders of an etcd cluster and a Sternpost cluster in turn. Only the full size has
+/// enough rounds to compare the times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: make conformance"]
 async fn failover_is_as_fast_as_etcds() {
-    let rounds = number("STERNPOST_FAILOVERS", FAILOVERS);
+    let rounds = size(3, 50);
     let environment = environment(0);
     let start = |kind| Plan::new(kind, 3).inside(&environment).start();
     let mut sides =
@@ -58,7 +55,7 @@ async fn failover_is_as_fast_as_etcds() {
         println!("{}: {gaps}", cluster.name());
     }
     let [(_, etcd), (_, ours)] = &sides;
-    if rounds >= FAILOVERS_LONG {
+    if rounds >= COMPARED_ROUNDS_MIN {
         assert!(ours.median() <= etcd.median() + MARGIN, "median");
         assert!(ours.longest() <= etcd.longest() + MARGIN, "maximum");
     }
@@ -348,13 +345,12 @@ fn timed<T>(message: T) -> Request<T> {
     request
 }
 
-/// A learner is promoted automatically once it has caught up. The store has
-/// `STERNPOST_LEARNER_KEYS` keys of 1 KiB, by default 20,000, which is more writes than the raft
-/// log retains.
+/// A learner is promoted automatically once it has caught up. The store has keys of 1 KiB, from more
+/// writes than the raft log retains.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: make conformance"]
 async fn a_learner_is_promoted_automatically() {
-    let keys = number("STERNPOST_LEARNER_KEYS", LEARNER_KEYS);
+    let keys = size(20_000, 1_000_000);
     let plan = Plan::new(Kind::Sternpost, 1).flag("--sternpost-promote-learners");
     let plan = plan.flag("--quota-backend-bytes=17179869184");
     let mut cluster = plan.inside(&environment(3)).start();
@@ -483,7 +479,7 @@ fn a_leader_whose_messages_are_dropped_is_replaced() {
 }
 
 fn environment(test: u64) -> Environment {
-    Environment::of_run(number("STERNPOST_SEED", SEED) + test)
+    Environment::of_run(seed(SEED + test))
 }
 
 fn host(nth: usize) -> u8 {

@@ -1,13 +1,9 @@
 //! Sends the same random operations to Sternpost and to etcd, and compares the results.
-//!
-//! `STERNPOST_SEEDS` (`7` or `1-100`, default `1-2`) selects the seeds. `STERNPOST_OPS` (default
-//! 5000) is the number of operations per seed. The test with authentication uses fewer seeds and
-//! operations by default.
 
 use prost::Message as _;
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
+use std::vec;
 use sternpost_conformance::differential::counters::{self, Abandon, Counters};
 use sternpost_conformance::differential::generate::users::USERS;
 use sternpost_conformance::differential::users::ANONYMOUS;
@@ -17,6 +13,7 @@ use sternpost_conformance::history::event::revision;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::tls::credentials::Credentials;
 use sternpost_conformance::tls::pki::Pki;
+use sternpost_conformance::{seed, seeds, size};
 use sternpost_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 /// Number of seeds that run concurrently. Concurrency helps because many operations only wait for a
@@ -33,7 +30,7 @@ const OFTEN: u64 = 100;
 struct Comparison {
     kind: Kind,
     test: &'static str,
-    seeds: RangeInclusive<u64>,
+    seeds: Vec<u64>,
     ops: usize,
     users: bool,
 }
@@ -44,7 +41,7 @@ fn the_reference_does_not_differ_from_itself() {
     compare(&Comparison {
         kind: Kind::Etcd,
         test: "differential::the_reference",
-        seeds: 99..=99,
+        seeds: vec![seed(99)],
         ops: 1500,
         users: false,
     });
@@ -55,8 +52,8 @@ fn sternpost_does_not_differ_from_the_reference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
         test: "differential::sternpost_does",
-        seeds: seeds("1-2"),
-        ops: ops("5000"),
+        seeds: seeds("1-2", "1-100"),
+        ops: size(5000, 10_000),
         users: false,
     });
 }
@@ -68,17 +65,17 @@ fn users_of_sternpost_see_no_difference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
         test: "differential::users_of",
-        seeds: seeds("1-2"),
-        ops: ops("1500"),
+        seeds: seeds("1-2", "1-100"),
+        ops: size(1500, 10_000),
         users: true,
     });
 }
 
-/// A run moves hundreds of megabytes, so only every twentieth seed gets one.
+/// A run moves hundreds of megabytes, so there are few seeds.
 #[tokio::test]
 async fn clients_that_pause_cancel_and_resume_get_the_same_events() {
     let mut differences = Vec::new();
-    for seed in seeds("1").step_by(20) {
+    for seed in seeds("1", "1,21,41,61,81") {
         let [ours, theirs] =
             [Kind::Sternpost, Kind::Etcd].map(|kind| Plan::new(kind).without_fsync().start());
         let expected = readers::run(&theirs, seed).await.expect("etcd serves");
@@ -129,7 +126,7 @@ async fn abandoned_streams_are_counted_under_the_same_codes() {
 }
 
 fn compare(comparison: &Comparison) {
-    let next = Mutex::new(comparison.seeds.clone());
+    let next = Mutex::new(comparison.seeds.clone().into_iter());
     let mut coverage = coverage(comparison);
     let mut reports = Vec::new();
     std::thread::scope(|scope| {
@@ -164,7 +161,7 @@ fn coverage(comparison: &Comparison) -> Coverage {
 
 /// Runs one seed after another. Each worker is a dedicated thread, because a server process is
 /// killed when the thread that started it exits.
-fn worker(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage, Vec<String>) {
+fn worker(comparison: &Comparison, next: &Mutex<vec::IntoIter<u64>>) -> (Coverage, Vec<String>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -232,16 +229,4 @@ fn by_certificates() -> (Security, BTreeMap<String, Credentials>) {
     let names = [ANONYMOUS].into_iter().chain(USERS);
     let credentials = names.map(|name| (name.to_owned(), files.client(name)));
     (security, credentials.collect())
-}
-
-pub(super) fn seeds(usual: &str) -> RangeInclusive<u64> {
-    let text = std::env::var("STERNPOST_SEEDS").unwrap_or_else(|_| usual.to_owned());
-    let (from, to) = text.split_once('-').unwrap_or((&text, &text));
-    let number = |text: &str| text.parse().expect("STERNPOST_SEEDS is N or N-M");
-    number(from)..=number(to)
-}
-
-fn ops(usual: &str) -> usize {
-    let text = std::env::var("STERNPOST_OPS").unwrap_or_else(|_| usual.to_owned());
-    text.parse().expect("STERNPOST_OPS is a number")
 }

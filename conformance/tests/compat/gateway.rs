@@ -1,9 +1,6 @@
 //! The JSON gateway returns the same responses as etcd. The tests send valid, invalid and random
 //! bodies to every path, and also compare streams and WebSockets. They check that a lock has only
 //! one holder at a time, whether its clients use JSON, gRPC or etcdctl.
-//!
-//! `STERNPOST_GATEWAY_SEED` (default 1) and `STERNPOST_GATEWAY_REQUESTS` (default 1000) control the
-//! random requests.
 
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
@@ -17,7 +14,7 @@ use sternpost_conformance::gateway::{
     websocket::WebSocket,
 };
 use sternpost_conformance::target::{Kind, Plan, Target};
-use sternpost_conformance::{binaries, http, wait};
+use sternpost_conformance::{binaries, http, seed, size, wait};
 use sternpost_proto::{ROUTES, etcdserverpb as pb};
 
 /// How long to wait for a client to join a lock's queue or to get the lock; far longer than either
@@ -235,14 +232,7 @@ fn every_path_responds_like_etcd() {
 
 #[test]
 fn random_requests_have_the_same_answers() {
-    let number = |name: &str, usual: u64| {
-        let given = std::env::var(name);
-        given.map_or(usual, |text| text.parse().expect("a number"))
-    };
-    let (seed, requests) = (
-        number("STERNPOST_GATEWAY_SEED", 1),
-        number("STERNPOST_GATEWAY_REQUESTS", 1000),
-    );
+    let (seed, requests) = (seed(1), size(1000, 100_000));
     let targets = both();
     let mut generator = Generator::new(seed);
     let mut accepted = 0;

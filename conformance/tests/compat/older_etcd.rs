@@ -1,16 +1,15 @@
 //! Compares Sternpost with etcd 3.4, 3.5 and 3.6.
 //!
-//! Each of the `STERNPOST_SEEDS` (default `1-2`) sends `STERNPOST_OLDER_OPS` (500) requests over gRPC
-//! and half as many as JSON, with and without authentication. The JSON servers keep their data from
-//! one seed to the next.
+//! Each seed sends requests over gRPC and half as many as JSON, with and without authentication.
+//! The JSON servers keep their data from one seed to the next.
 
-use super::differential::{security, seeds};
+use super::differential::security;
 use serde_json::json;
 use sternpost_conformance::binaries;
 use sternpost_conformance::differential::{self, RunOptions, coverage::Coverage, versions::RULES};
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::gateway::{generate::Generator, send_request, versions::exchange};
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::seeds;
 use sternpost_conformance::target::{Kind, Plan, Target};
 
 #[tokio::test]
@@ -45,9 +44,9 @@ fn every_permitted_difference_has_a_row_in_the_manual() {
 }
 
 async fn compare(minor: u64, test: &'static str) {
-    let count = number("STERNPOST_OLDER_OPS", 500) as usize;
+    let count = 500;
     let json_servers = [Security::default(), Security::by_passwords()].map(|it| start(minor, &it));
-    for seed in seeds("1-2") {
+    for seed in seeds("1-2", "1-100") {
         for has_users in [false, true] {
             let (security, credentials) = security(has_users, seed);
             let targets = start(minor, &security);

@@ -1,8 +1,6 @@
 //! Runs the real Kubernetes API server on etcd and on Sternpost. The tests compare the results that
 //! Kubernetes users see, and measure the CPU time of the store. `scripts/kubernetes.sh` builds the
 //! API server.
-//!
-//! `STERNPOST_KUBERNETES_OBJECTS` (default 5000) is the number of objects to create.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,8 +12,6 @@ use sternpost_conformance::{binaries, metrics, snapshots, usage, wait};
 
 #[test]
 fn users_of_kubernetes_see_no_difference() {
-    let objects = std::env::var("STERNPOST_KUBERNETES_OBJECTS");
-    let objects = objects.map_or(5000, |text| text.parse().expect("a number"));
     // With its watch cache the API server reads little from the store. Without it, the store serves
     // every list and watch.
     for cache in ["--watch-cache=true", "--watch-cache=false"] {
@@ -24,7 +20,7 @@ fn users_of_kubernetes_see_no_difference() {
             let url = store.credentials().url(store.endpoint());
             let server = ApiServer::start(&[format!("--etcd-servers={url}"), cache.to_owned()]);
             let before = usage::cpu_secs(store.pid());
-            let output = run_workload(&server, objects);
+            let output = run_workload(&server, 5000);
             let cpu_secs = usage::cpu_secs(store.pid()) - before;
             let writes = output.trim().rsplit(' ').next();
             let writes: f64 = writes

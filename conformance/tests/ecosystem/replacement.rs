@@ -1,5 +1,5 @@
 //! Sternpost replaces each supported etcd in every way while kube-apiserver writes, and each etcd
-//! comes back from every stage. `STERNPOST_MEMBERS` (default `3,5`) lists the sizes of the clusters.
+//! comes back from every stage.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -61,8 +61,7 @@ fn replace(version: &str, size: usize, way: Way, order: Order) {
 }
 
 fn replace_in_every_way(version: &str) {
-    let sizes = std::env::var("STERNPOST_MEMBERS").unwrap_or("3,5".to_owned());
-    for size in sizes.split(',').map(|size| size.parse().expect("a number")) {
+    for size in [3, 5] {
         for way in [Way::InPlace, Way::ByAdding] {
             for order in [Order::LeaderFirst, Order::LeaderLast] {
                 replace(version, size, way, order);

@@ -1,7 +1,5 @@
 //! Kills members under load: one of three, two of five, or all. Acknowledged writes must survive,
 //! and a remaining quorum must continue to serve.
-//!
-//! `STERNPOST_CLUSTER_ROUNDS` sets the number of rounds of each kind (default 1).
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -10,13 +8,12 @@ use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::ledger::check;
 use sternpost_conformance::ledger::cluster::MemberFault;
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::volume::power::Disk;
+use sternpost_conformance::{seed, size};
 
 const SEED: u64 = 11;
-const ROUNDS: u64 = 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_three_is_killed() {
@@ -30,10 +27,10 @@ async fn two_of_five_are_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_are_killed() {
-    let seed = number("STERNPOST_SEED", SEED) + 2;
+    let seed = seed(SEED + 2);
     let mut cluster = plan(3, seed).start();
     let mut run = Rounds::new(seed);
-    for round in 0..number("STERNPOST_CLUSTER_ROUNDS", ROUNDS) {
+    for round in 0..rounds() {
         all_at_once(&mut run, &mut cluster, round, |cluster| cluster.kill_all()).await;
     }
 }
@@ -48,10 +45,10 @@ async fn all_lose_power() {
             return;
         }
     };
-    let seed = number("STERNPOST_SEED", SEED) + 3;
+    let seed = seed(SEED + 3);
     let mut cluster = plan(3, seed).below(disk.mount_point()).start();
     let mut run = Rounds::new(seed);
-    for round in 0..number("STERNPOST_CLUSTER_ROUNDS", ROUNDS) {
+    for round in 0..rounds() {
         all_at_once(&mut run, &mut cluster, round, |cluster| {
             disk.lose_power();
             cluster.kill_all();
@@ -62,13 +59,17 @@ async fn all_lose_power() {
     drop(cluster);
 }
 
+fn rounds() -> u64 {
+    size(1, 50)
+}
+
 /// Kills `count` random members in each round. Each test draws its operating conditions from a
 /// seed. The seeds are consecutive, so that every condition occurs in at least one test.
 async fn some_are_killed(size: usize, count: usize, test: u64) {
-    let seed = number("STERNPOST_SEED", SEED) + test;
+    let seed = seed(SEED + test);
     let mut cluster = plan(size, seed).start();
     let mut run = Rounds::new(seed);
-    for round in 0..number("STERNPOST_CLUSTER_ROUNDS", ROUNDS) {
+    for round in 0..rounds() {
         let leader = cluster.wait_leader().await;
         let mut members: Vec<usize> = (0..size).collect();
         members.shuffle(&mut StdRng::seed_from_u64(seed ^ round));

@@ -1,23 +1,20 @@
 //! Stops a member repeatedly with SIGTERM or SIGKILL, and restarts it. The signals arrive under
 //! load, and also during startup, defragmentation and compaction. Every acknowledged write must
 //! survive.
-//!
-//! `STERNPOST_ROUNDS` (default 8) is the number of rounds on one data directory.
-//! `STERNPOST_RESTART_MS` (default 20000) is the time limit for a restart, measured from the start
-//! of the process until the member is healthy.
 
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::ledger::check;
-use sternpost_conformance::ledger::restarts::{Restarts, number};
+use sternpost_conformance::ledger::restarts::Restarts;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::target::{Kind, Plan};
+use sternpost_conformance::{seed, size};
 
 const SEED: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_loses_nothing() {
-    let rounds = number("STERNPOST_ROUNDS", 8);
-    let seed = number("STERNPOST_SEED", SEED);
+    let rounds = size(8, 300);
+    let seed = seed(SEED);
     let mut run = Rounds::new(seed);
     // Keep the log short, so that some crashes happen during snapshots, flushes and log purges.
     let plan = Plan::new(Kind::Sternpost).flag("--snapshot-count=200");
@@ -65,9 +62,9 @@ async fn kill_9_loses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_under_load_loses_nothing_and_exits_like_etcd() {
     let mut ends = Vec::new();
-    let environment = Environment::of_run(SEED + 1);
+    let environment = Environment::of_run(seed(SEED + 1));
     for kind in [Kind::Sternpost, Kind::Etcd] {
-        let mut run = Rounds::new(SEED + 1);
+        let mut run = Rounds::new(seed(SEED + 1));
         let mut target = Plan::new(kind).inside(&environment).start();
         run.load_and_crash(&mut target, async |target| ends.push(target.stop()))
             .await;

@@ -1,8 +1,7 @@
 //! Tests the server with damaged, missing, swapped and outdated files. The server must refuse them
 //! with a clear message, repair them, or be unaffected. It must never serve wrong data.
 //!
-//! `STERNPOST_FLIPS` (default 3) is the number of bits to flip in each of these: the log, the store
-//! and the manifest. Only one bit is flipped at a time.
+//! Bits are flipped one at a time, equally many in the log, the store and the manifest.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -12,10 +11,10 @@ use sternpost_conformance::disk::answers::compare;
 use sternpost_conformance::disk::dataset::{DataDirCopy, Dataset};
 use sternpost_conformance::disk::verdict::{Verdict, judge};
 use sternpost_conformance::disk::wal::{APPEND, VOTE, records};
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::snapshots::{ToolOutput, save, tool};
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
+use sternpost_conformance::{seed, size};
 
 const SEED: u64 = 9;
 /// Bits are also flipped in this many bytes after the end of the log. Those flips must have no
@@ -27,7 +26,7 @@ const LOG_LIMIT: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_is_never_served() {
     let dataset = Dataset::create().await;
-    let mut rng = StdRng::seed_from_u64(number("STERNPOST_SEED", SEED));
+    let mut rng = StdRng::seed_from_u64(seed(SEED));
     let manifest = [
         dataset.files("state", ""),
         // The manifest is the most important file, so choose it more often.
@@ -50,7 +49,7 @@ async fn a_flipped_bit_is_never_served() {
     for (class, files, beyond) in classes {
         assert!(!files.is_empty(), "{class}");
         let mut counts = [0; 4];
-        for nth in 0..number("STERNPOST_FLIPS", 3) {
+        for nth in 0..size(3, 100) {
             let file = &files[rng.random_range(0..files.len())];
             let mut bytes = dataset.bytes(file);
             let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
@@ -98,13 +97,13 @@ async fn a_flipped_bit_in_a_snapshot_is_never_restored() {
     let file = dir.path().join("snapshot.db");
     save(dataset.copy().plan().start().endpoint(), &file);
     let intact = std::fs::read(&file).expect("it was saved");
-    let mut rng = StdRng::seed_from_u64(number("STERNPOST_SEED", SEED));
+    let mut rng = StdRng::seed_from_u64(seed(SEED));
     let (from, data) = (name(&file), name(&dir.path().join("data")));
     let restore = || {
         let words = ["snapshot", "restore", &from, "--data-dir", &data];
         tool(Kind::Sternpost, &words)
     };
-    for nth in 0..number("STERNPOST_FLIPS", 3) {
+    for nth in 0..size(3, 100) {
         let (at, bit) = (rng.random_range(0..intact.len()), rng.random_range(0..8));
         let mut bytes = intact.clone();
         bytes[at] ^= 1 << bit;

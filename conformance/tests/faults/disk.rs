@@ -7,6 +7,7 @@ use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::ledger::full_disk::{RESUME_LIMIT, wait_until_writable};
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{Ledger, check, load};
+use sternpost_conformance::seed;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
@@ -36,7 +37,7 @@ impl Fixture {
             .start();
         Self {
             faults,
-            run: Rounds::new(SEED),
+            run: Rounds::new(seed(SEED)),
             target,
         }
     }

@@ -10,8 +10,8 @@ use sternpost_conformance::binaries;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
 use sternpost_conformance::disk::faults::{Fault, Faults};
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::network::{Network, Protocol, links::Rule};
+use sternpost_conformance::size;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
@@ -190,7 +190,7 @@ async fn a_deposed_leader_returns_no_stale_lease_state() {
     // Even if a deposed leader wrongly trusts its outdated state, only about one round in three
     // detects the bug. In the other rounds, the old leader hears from the new one before it answers
     // the renewals.
-    for round in 0..number("STERNPOST_AWAY", 1) {
+    for round in 0..size(1, 15) {
         let leader = cluster.wait_leader().await;
         let kept = RenewedLeases::grant(&cluster, 1 + round as i64 * LEASES, LONG).await;
         // One connection for each lease, so that all RPC threads receive requests.
@@ -357,25 +357,23 @@ impl GoKeepAlive {
     }
 }
 
-/// The official Go client keeps `STERNPOST_LEASES` (default 120) leases alive while the test
-/// repeatedly kills or pauses the leader. This goes on for at least `STERNPOST_LEASES_SECS`
-/// (default 12). Each pause lasts for `STERNPOST_PAUSE_MS` (default 5000). The client renews a
-/// lease after a third of its TTL of ten seconds, and must get a response before the TTL is over.
-/// The client would lose a lease if a deposed leader ended the stream with an error, or if a
-/// follower kept waiting for a paused leader.
+/// The official Go client keeps leases alive while the test repeatedly kills or pauses the leader.
+/// The client renews a lease after a third of its TTL of ten seconds, and must get a response
+/// before the TTL is over. The client would lose a lease if a deposed leader ended the stream with
+/// an error, or if a follower kept waiting for a paused leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_go_client_loses_no_lease_with_its_leader() {
+    const LEADER_PAUSE: Duration = Duration::from_secs(5);
     const PAUSE: Duration = Duration::from_secs(2);
     let mut cluster = Plan::new(Kind::Sternpost, SIZE).without_fsync().start();
     cluster.wait_leader().await;
-    let keep_alive = GoKeepAlive::start(&cluster, number("STERNPOST_LEASES", 120));
-    let until = Instant::now() + Duration::from_secs(number("STERNPOST_LEASES_SECS", 12));
-    let pause = Duration::from_millis(number("STERNPOST_PAUSE_MS", 5000));
+    let keep_alive = GoKeepAlive::start(&cluster, 120);
+    let until = Instant::now() + Duration::from_secs(12);
     let mut faults = 0;
     while Instant::now() < until {
         let leader = cluster.wait_leader().await;
         cluster.pause(leader);
-        sleep(pause).await;
+        sleep(LEADER_PAUSE).await;
         cluster.resume(leader);
         sleep(PAUSE).await;
         let leader = cluster.wait_leader().await;

@@ -1,27 +1,27 @@
 //! Power loss under mixed load: everything that was acknowledged must have been synced.
 //!
 //! The tests need root to set up a loop device. Without root they are skipped.
-//! `STERNPOST_POWER_ROUNDS` (default 3) is the number of rounds
-//! on one disk.
 
 use std::io::Read as _;
 use std::process::{Command, Stdio};
-use sternpost_conformance::ledger::restarts::{Restarts, number};
+use sternpost_conformance::ledger::restarts::Restarts;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::volume::power::Disk;
+use sternpost_conformance::{repeat_with, seeds, size};
 
-const SEED: u64 = 5;
-/// Number of rounds within which a server that never syncs must be detected.
+/// A server that never syncs must be detected with this seed, within this many rounds.
+const DETECTION_SEED: u64 = 5;
 const DETECTION_ROUNDS: u64 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_loss_loses_nothing() {
-    let rounds = number("STERNPOST_POWER_ROUNDS", 3);
-    let Some(disk) = disk() else { return };
-    let mut target = plan(&disk).start();
-    if let Err(wrong) = lose_power(&disk, &mut target, rounds).await {
-        panic!("{}", wrong.join("\n"));
+    for seed in seeds("5", "5") {
+        let Some(disk) = disk() else { return };
+        let mut target = plan(&disk).start();
+        if let Err(wrong) = lose_power(&disk, &mut target, seed, size(3, 50)).await {
+            panic!("{}\n{}", wrong.join("\n"), repeat_with(&[seed]));
+        }
     }
 }
 
@@ -33,7 +33,7 @@ async fn a_server_that_does_not_sync_is_detected() {
     // that follow.
     plan(&disk).start().stop();
     let mut target = plan(&disk).without_fsync().start();
-    let found = lose_power(&disk, &mut target, DETECTION_ROUNDS).await;
+    let found = lose_power(&disk, &mut target, DETECTION_SEED, DETECTION_ROUNDS).await;
     let wrong = found.expect_err("a log that is not synced loses what was acknowledged");
     println!("detected: {}", wrong.join("\n"));
 }
@@ -57,8 +57,13 @@ fn the_disk_recovers_while_another_namespace_has_it_mounted() {
     written.unwrap();
 }
 
-async fn lose_power(disk: &Disk, target: &mut Target, rounds: u64) -> Result<(), Vec<String>> {
-    let mut run = Rounds::new(number("STERNPOST_SEED", SEED));
+async fn lose_power(
+    disk: &Disk,
+    target: &mut Target,
+    seed: u64,
+    rounds: u64,
+) -> Result<(), Vec<String>> {
+    let mut run = Rounds::new(seed);
     let mut restarts = Restarts::default();
     for round in 0..rounds {
         let crash = async |target: &mut Target| {

@@ -11,6 +11,7 @@ use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::ledger::full_disk::{RESUME_LIMIT, wait_until_writable};
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{check, load};
+use sternpost_conformance::seed;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::volume::power::Disk;
 use sternpost_conformance::volume::space::Space;
@@ -71,7 +72,7 @@ async fn a_full_state_volume_only_delays_writes() {
         .flag(&format!("--wal-dir={}", log.path().join("wal").display()))
         .flag("--snapshot-count=200")
         .start();
-    let mut run = Rounds::new(SEED);
+    let mut run = Rounds::new(seed(SEED));
     let ledger = run.ledger();
     let crash = async |target: &mut Target| {
         space.fill();
@@ -354,7 +355,7 @@ async fn a_disk_that_loses_writes() {
         .data_dir(&disk.mount_point().join("data"))
         .flag("--snapshot-count=200")
         .start();
-    let mut run = Rounds::new(SEED);
+    let mut run = Rounds::new(seed(SEED));
     let crash = async |target: &mut Target| {
         space.fill();
         let (status, line) = target.wait_end();

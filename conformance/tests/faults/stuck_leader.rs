@@ -2,17 +2,13 @@
 //! acknowledged write may be lost. The old leader must recover automatically once its disk works
 //! again.
 //!
-//! `STERNPOST_STUCK_ROUNDS` (default 1) is the number of rounds of each kind. With 2 or more
-//! rounds, the stricter time limit for an idle machine applies. A sync hangs for
-//! `STERNPOST_HANG_SECS` (default 8). The tests with a full disk need root to mount volumes.
-//! Without root they are skipped.
+//! The tests with a full disk need root to mount volumes. Without root they are skipped.
 
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::steady::SteadyLoad;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::http;
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::volume::space::Space;
 use sternpost_conformance::wait;
@@ -23,12 +19,10 @@ const MIB: u64 = 1 << 20;
 const STATE_SPACE: u64 = 400 * MIB;
 const VALUE: usize = 1 << 10;
 
-/// Limit for the write outage.
-const GAP_MAX: Duration = Duration::from_secs(3);
+/// The rounds of each test. Raise it to measure the write outage.
+const ROUNDS: u64 = 1;
 /// Limit for the write outage on a machine that is busy with other tests.
-const GAP_MAX_BUSY: Duration = Duration::from_secs(10);
-/// With at least this many rounds, the test assumes an idle machine and applies `GAP_MAX`.
-const ROUNDS_LONG: u64 = 2;
+const GAP_MAX: Duration = Duration::from_secs(10);
 /// Time limit for the full disk to block the leader, and for another member to take over.
 const REPLACED_WITHIN: Duration = Duration::from_secs(60);
 /// Time limit for a member to rejoin the cluster after its disk has recovered.
@@ -120,7 +114,7 @@ async fn a_leader_whose_state_is_full_is_replaced() {
 /// An fdatasync of the leader's log hangs for several seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_sync_hangs_is_replaced() {
-    let hangs = Duration::from_secs(number("STERNPOST_HANG_SECS", 8));
+    let hangs = Duration::from_secs(8);
     let faults: Vec<Faults> = (0..3).map(|_| Faults::new()).collect();
     let mut cluster = plan().prepare();
     for (nth, faults) in faults.iter().enumerate() {
@@ -128,7 +122,7 @@ async fn a_leader_whose_sync_hangs_is_replaced() {
     }
     start(&mut cluster);
     let mut gaps = Vec::new();
-    for round in 0..number("STERNPOST_STUCK_ROUNDS", 1) {
+    for round in 0..ROUNDS {
         let leader = cluster.wait_leader().await;
         let load = SteadyLoad::start(&cluster, &round.to_string(), VALUE);
         wait_for_writes(&load, leader).await;
@@ -148,7 +142,7 @@ async fn a_leader_whose_sync_hangs_is_replaced() {
 /// Fills the leader's disk in each round.
 async fn full<D: FillableDisk>(cluster: &mut Cluster, disks: &[D]) {
     let mut gaps = Vec::new();
-    for round in 0..number("STERNPOST_STUCK_ROUNDS", 1) {
+    for round in 0..ROUNDS {
         let leader = cluster.wait_leader().await;
         let load = SteadyLoad::start(cluster, &round.to_string(), VALUE);
         wait_for_writes(&load, leader).await;
@@ -294,9 +288,5 @@ fn report(what: &str, gaps: &[Duration]) {
         sorted.get(sorted.len() / 2).map_or(0, Duration::as_millis),
         longest.as_millis(),
     );
-    let limit = match number("STERNPOST_STUCK_ROUNDS", 1) >= ROUNDS_LONG {
-        true => GAP_MAX,
-        false => GAP_MAX_BUSY,
-    };
-    assert!(longest <= limit, "{longest:?}");
+    assert!(longest <= GAP_MAX, "{longest:?}");
 }

@@ -1,4 +1,5 @@
-//! Runs the doctor's table of conditions with TLS and passwords if `STERNPOST_DOCTOR_SECURED` is set.
+//! Runs the doctor's table of conditions with TLS and passwords if `STERNPOST_ENVIRONMENT` is
+//! `Secured`.
 
 use std::sync::Arc;
 use sternpost_conformance::cluster;
@@ -7,7 +8,7 @@ use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::tls::{credentials::Credentials, pki::Pki};
 
 fn is_secured() -> bool {
-    std::env::var_os("STERNPOST_DOCTOR_SECURED").is_some()
+    std::env::var("STERNPOST_ENVIRONMENT").is_ok_and(|names| names == "Secured")
 }
 
 fn security() -> Security {

@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordere
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::collections::BTreeMap;
 use sternpost_conformance::backup_tool::restore_with_etcdutl;
-use sternpost_conformance::{target::Target, wait};
+use sternpost_conformance::{seeds, target::Target, wait};
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 use tonic::Code;
@@ -178,8 +178,7 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quotas_survive_restarts_snapshots_and_backups() {
-    let seeds = std::env::var("STERNPOST_QUOTA_SEEDS").map_or(1, |it| it.parse().unwrap());
-    for seed in 1..=seeds {
+    for seed in seeds("1", "1-30") {
         println!("seed {seed}");
         let files = TempDir::new().unwrap();
         let mut world = World {

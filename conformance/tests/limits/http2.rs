@@ -88,7 +88,7 @@ const FLOODS: [(&str, Flood); 8] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_do_not_delay_other_clients() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
-    let time = Duration::from_millis(setting("STERNPOST_FLOOD_MS", FLOOD_MS));
+    let time = Duration::from_millis(FLOOD_MS);
     let others = OtherClients::new(&target).await;
     let mut quiet = others.ask(time, &AtomicBool::new(false)).await;
     println!("{:>8.1?} p99 without a flood", p99(&mut quiet));
@@ -316,21 +316,20 @@ const IDLE_KIB_MAX: f64 = 40.0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_and_garbage_connections_do_not_affect_other_clients() {
-    let idle = setting("STERNPOST_IDLE", IDLE);
     process::raise_descriptors();
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let others = OtherClients::new(&target).await;
-    let time = Duration::from_secs(if idle > IDLE { 10 } else { 1 });
+    let time = Duration::from_secs(1);
     let (never, over) = (AtomicBool::new(false), Arc::new(AtomicBool::new(false)));
     let mut quiet = others.ask(time, &never).await;
     let before = rss_mib(target.pid());
     let connect = |_| TcpStream::connect(target.endpoint()).expect("the server listens");
-    let connections: Vec<TcpStream> = (0..idle).map(connect).collect();
+    let connections: Vec<TcpStream> = (0..IDLE).map(connect).collect();
     let (endpoint, seen) = (target.endpoint().to_owned(), over.clone());
     let garbage = std::thread::spawn(move || {
         let mut rng = StdRng::seed_from_u64(1);
         let connect = || TcpStream::connect(&endpoint).expect("the server listens");
-        let mut senders: Vec<TcpStream> = (0..(idle / 50).max(4)).map(|_| connect()).collect();
+        let mut senders: Vec<TcpStream> = (0..IDLE / 50).map(|_| connect()).collect();
         while !seen.load(Ordering::Relaxed) {
             for sender in &mut senders {
                 let mut garbage = vec![0; rng.random_range(1..2000)];
@@ -353,10 +352,10 @@ async fn idle_and_garbage_connections_do_not_affect_other_clients() {
     garbage.join().expect("no panic");
     let ([quiet, busy], each) = (
         [p99(&mut quiet), p99(&mut busy)],
-        grown * 1024.0 / idle as f64,
+        grown * 1024.0 / IDLE as f64,
     );
     println!(
-        "{idle} idle: p99 {busy:.2?}, {quiet:.2?} without; {grown:.0} MiB, {each:.1} KiB each"
+        "{IDLE} idle: p99 {busy:.2?}, {quiet:.2?} without; {grown:.0} MiB, {each:.1} KiB each"
     );
     assert!(busy < ANSWER_LIMIT, "{busy:?}");
     assert!(
@@ -419,9 +418,4 @@ async fn put(client: &mut Client, key: &str, bytes: usize) {
 fn p99(latencies: &mut [Duration]) -> Duration {
     latencies.sort_unstable();
     latencies[latencies.len() * 99 / 100]
-}
-
-fn setting(name: &str, usual: u64) -> u64 {
-    let given = std::env::var(name).ok();
-    given.map_or(usual, |given| given.parse().expect("a number"))
 }

@@ -1,9 +1,8 @@
 //! Tests a follower whose disk can't keep up with the write load. The other members' logs stay
 //! small, no acknowledged write is lost, and the follower catches up once its disk is fast.
 //!
-//! By default the test writes so many large values that the log would exceed `LOG_MAX` if it were
-//! never purged. With `STERNPOST_SLOW_SECS=300` it writes 400 values of 9 KB per second for five
-//! minutes instead.
+//! The quick size writes so many large values that the log would exceed `LOG_MAX` if it were never
+//! purged. The full size writes 400 values of 9 KB per second for five minutes instead.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -15,7 +14,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::usage::rss_peak_mib;
 use sternpost_conformance::volume::slow::SlowDisk;
@@ -29,7 +27,7 @@ const LOG_MAX: u64 = 128 << 20;
 const DISK_RATE: u64 = 1_800_000;
 /// Limit for the values of concurrent puts.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// Time limit for the default, short load on a busy machine.
+/// Time limit for the quick load on a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit until the follower has applied everything.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(180);
@@ -46,20 +44,19 @@ struct Load {
 
 impl Load {
     fn of_run() -> Self {
-        match number("STERNPOST_SLOW_SECS", 0) {
-            0 => Self {
-                value_bytes: 64 << 10,
-                per_sec: 1000,
-                secs: 0,
-                bytes: 2 * LOG_MAX,
-            },
-            secs => Self {
-                value_bytes: 9_000,
-                per_sec: 400,
-                secs,
-                bytes: 0,
-            },
-        }
+        let quick = Self {
+            value_bytes: 64 << 10,
+            per_sec: 1000,
+            secs: 0,
+            bytes: 2 * LOG_MAX,
+        };
+        let full = Self {
+            value_bytes: 9_000,
+            per_sec: 400,
+            secs: 300,
+            bytes: 0,
+        };
+        sternpost_conformance::size(quick, full)
     }
 }
 

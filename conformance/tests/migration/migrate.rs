@@ -15,7 +15,6 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::environment::security::{PASSWORD, ROOT, Security};
 use sternpost_conformance::etcdctl::run::etcdctl;
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::snapshots::{compare, work::work};
 use sternpost_conformance::target::{self, Kind, Target};
 use sternpost_conformance::tls::authority::Subject;
@@ -25,17 +24,16 @@ use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 use tonic::Status;
 
-/// `STERNPOST_MIGRATE_KEYS`: number of keys before the migration.
+/// Number of keys before the migration.
 const KEYS: u64 = 2_000;
-/// `STERNPOST_MIGRATE_RATE`: writes per second during the whole test.
-const RATE: u64 = 200;
-/// `STERNPOST_MIGRATE_PAUSE_MS`: how long writes may be interrupted during the switch. The default
-/// allows for a very busy machine.
-const PAUSE_MS: u64 = 20_000;
-/// Time limit until a copy of the default size is ready.
+/// Writes per second during the whole test.
+const RATE: u32 = 200;
+/// How long writes may be interrupted during the switch, on a very busy machine.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// Time limit until a copy is ready.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A quota that is large enough for any `STERNPOST_MIGRATE_KEYS`.
+/// A quota that no test reaches.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
 /// Number of values of 1 MiB. With this much data, the migration uses a snapshot of the source to
 /// verify the copy.
@@ -84,8 +82,7 @@ impl Migration {
     fn wait_for_message(&self, words: &str) {
         let text = self.captured.0.lock().expect("no holder panics");
         let is_missing = |text: &mut String| !text.contains(words) && !text.contains("Error: ");
-        let limit = LIMIT + Duration::from_millis(number("STERNPOST_MIGRATE_KEYS", KEYS));
-        let waited = self.captured.1.wait_timeout_while(text, limit, is_missing);
+        let waited = self.captured.1.wait_timeout_while(text, LIMIT, is_missing);
         let (text, _) = waited.expect("no holder panics");
         assert!(text.contains(words), "{text}");
     }
@@ -134,8 +131,8 @@ fn ctl(endpoint: &str, line: &str) -> String {
 /// Writes at a steady rate until a write is rejected. Returns the time of the last acknowledged
 /// write, the number of writes, and the error.
 async fn write_until_rejected(mut client: Client) -> (Instant, u64, Status) {
-    let make = writes(number("STERNPOST_MIGRATE_KEYS", KEYS));
-    let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate());
+    let make = writes(KEYS);
+    let mut ticks = tokio::time::interval(Duration::from_secs(1) / RATE);
     let (mut last, mut count) = (Instant::now(), 0);
     loop {
         ticks.tick().await;
@@ -146,23 +143,13 @@ async fn write_until_rejected(mut client: Client) -> (Instant, u64, Status) {
     }
 }
 
-fn rate() -> u32 {
-    u32::try_from(number("STERNPOST_MIGRATE_RATE", RATE)).expect("the rate fits")
-}
-
 fn serve(data: &Path) -> Target {
     let plan = target::Plan::new(Kind::Sternpost).flag(QUOTA);
     plan.data_dir(data).start()
 }
 
-/// The source cluster. `STERNPOST_SOURCE_BIN` names another etcd to use, for example an older
-/// version.
 fn source(kind: Kind, size: usize) -> Plan {
-    let plan = Plan::new(kind, size).flag(QUOTA);
-    match std::env::var_os("STERNPOST_SOURCE_BIN") {
-        Some(program) if kind == Kind::Etcd => plan.program(program.into()),
-        _ => plan.without_fsync(),
-    }
+    Plan::new(kind, size).flag(QUOTA).without_fsync()
 }
 
 /// Changes data that watches don't report: users, passwords, and leases without keys. The test
@@ -190,8 +177,7 @@ async fn change_unwatched_data(source: &Cluster, leases: [i64; 2], lines: [&str;
 async fn migrate_from(kind: Kind) {
     let source = source(kind, 1).start();
     let mut client = source.client(0);
-    let keys = number("STERNPOST_MIGRATE_KEYS", KEYS);
-    fill(&source, 0, keys, keys).await;
+    fill(&source, 0, KEYS, KEYS).await;
     for number in 0..LARGE_VALUES {
         put_large(&mut client, number, 1 << 20).await;
     }
@@ -230,7 +216,7 @@ async fn migrate_from(kind: Kind) {
     copy.kv.put(after.clone()).await.expect("it serves");
     let pause = last.elapsed();
     println!("{count} writes meanwhile, none for {pause:?}\n{stderr}{answer}");
-    assert!(pause <= Duration::from_millis(number("STERNPOST_MIGRATE_PAUSE_MS", PAUSE_MS)));
+    assert!(pause <= PAUSE_MAX);
 
     // The copy contains neither the source's alarm nor writes after the switch.
     assert!(compare::alarms(&mut copy).await.is_empty());

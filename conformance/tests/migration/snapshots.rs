@@ -7,7 +7,6 @@ use sternpost_conformance::binaries::{conformance_dir, root};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::etcdctl::run::etcdctl;
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::snapshots::{answer, compare, restore, save, tool, work::work};
 use sternpost_conformance::target::{self, Kind};
 use sternpost_conformance::wait;
@@ -15,8 +14,8 @@ use sternpost_conformance::work::content::{self, Content};
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
-/// `STERNPOST_SNAPSHOT_OPS`: number of operations before a snapshot.
-const OPERATIONS: u64 = 600;
+/// Number of operations before a snapshot.
+const OPERATIONS: u32 = 600;
 /// How long to wait for an expected log line or metric value; long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -26,10 +25,6 @@ const OLD: [(&str, u32); 3] = [
     ("3.5", 2_295_785_293),
     ("3.6", 1_992_951_596),
 ];
-
-fn operations() -> u32 {
-    u32::try_from(number("STERNPOST_SNAPSHOT_OPS", OPERATIONS)).expect("the number fits")
-}
 
 fn start(kind: Kind) -> Cluster {
     Plan::new(kind, 1).without_fsync().start()
@@ -104,7 +99,7 @@ async fn ours_becomes_an_etcd() {
     let ours = slow.into_iter().fold(plan, Plan::flag).start();
     let mut client = ours.client(0);
     add_users(&ours);
-    work(&mut client, 1, operations()).await;
+    work(&mut client, 1, OPERATIONS).await;
     let dir = dir();
     let file = dir.path().join("snapshot");
     let mut writer = ours.client(0);
@@ -136,7 +131,7 @@ async fn an_etcd_becomes_ours_and_an_etcd_again() {
     let mut etcd = start(Kind::Etcd);
     let mut client = etcd.client(0);
     add_users(&etcd);
-    work(&mut client, 2, operations()).await;
+    work(&mut client, 2, OPERATIONS).await;
     let alarm = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate.into(),
         member_id: 7,
@@ -284,7 +279,7 @@ async fn three_members_from_one_snapshot() {
     let dir = dir();
     let file = dir.path().join("snapshot");
     let source = start(Kind::Sternpost);
-    work(&mut source.client(0), 3, operations()).await;
+    work(&mut source.client(0), 3, OPERATIONS).await;
     save(source.endpoint(0), &file);
     let before = newest(&mut source.client(0)).await.hash_revision;
     let flags = ["--bump-revision", "1000", "--mark-compacted"];
@@ -358,7 +353,7 @@ async fn a_member_that_was_not_restored_stays_outside() {
 async fn aborted_snapshots_leave_nothing_behind() {
     let ours = start(Kind::Sternpost);
     let mut client = ours.client(0);
-    work(&mut client, 4, operations()).await;
+    work(&mut client, 4, OPERATIONS).await;
     let files = || {
         let member = ours.member(0).data_dir().join("member");
         let entries = std::fs::read_dir(member).expect("a member has a directory");

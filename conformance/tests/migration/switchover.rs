@@ -1,8 +1,5 @@
 //! etcd and Sternpost take turns running on one data directory. When one server takes over, it must
 //! have every write that the other acknowledged.
-//!
-//! `STERNPOST_SWITCHOVERS` (default 2) is the number of times that a three-member cluster switches to
-//! etcd and back under load.
 
 use super::database_file::assert_etcd_is_locked_out;
 use std::fs;
@@ -10,13 +7,14 @@ use std::path::Path;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::etcdctl::run::etcdctl;
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::seed;
 use sternpost_conformance::snapshots::tool;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 
 const SEED: u64 = 41;
-const TIMES: u64 = 2;
+/// How often the three-member cluster switches to etcd and back under load.
+const TIMES: usize = 2;
 const GAVE_UP: &str = "startup check: no response from some members";
 
 fn ctl(cluster: &Cluster, line: &str) -> String {
@@ -270,11 +268,10 @@ fn a_new_etcd_on_the_same_directory_replaces_nothing() {
 
 #[test]
 fn three_members_switch_between_servers_under_load() {
-    let seed = number("STERNPOST_SEED", SEED);
+    let seed = seed(SEED);
     let plan = Plan::new(Kind::Sternpost, 3).flag("--snapshot-count=100");
     let mut cluster = plan.inside(&Environment::of_run(seed)).prepare();
-    let times = usize::try_from(number("STERNPOST_SWITCHOVERS", TIMES)).expect("the number fits");
-    cluster.alternate_servers(times, seed);
+    cluster.alternate_servers(TIMES, seed);
 }
 
 /// A member that lags far behind at the takeover receives a snapshot. Its log then can't show

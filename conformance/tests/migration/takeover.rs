@@ -1,8 +1,5 @@
 //! Sternpost is started with etcd's command line and takes over etcd's data directory, no matter
 //! when etcd was stopped or killed. No acknowledged write is lost, and etcd's files stay unchanged.
-//!
-//! `STERNPOST_TAKEOVERS` (default 1) is the number of three-member clusters that are taken over
-//! under load.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -17,15 +14,13 @@ use sternpost_conformance::environment::Environment;
 use sternpost_conformance::etcdctl::run::etcdctl;
 use sternpost_conformance::ledger::check;
 use sternpost_conformance::ledger::cluster::MemberFault;
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::snapshots::{compare, restore, save, work::work};
 use sternpost_conformance::target::{self, Kind};
 use sternpost_conformance::wait;
+use sternpost_conformance::{seed, seeds};
 use sternpost_proto::etcdserverpb as pb;
 
-const SEED: u64 = 17;
-const ROUNDS: u64 = 1;
 /// Approximate duration of a takeover of the test's small data set. The test kills the server at a
 /// random moment within this time.
 const TAKING_OVER: Duration = Duration::from_millis(400);
@@ -38,18 +33,17 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// killed and restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_are_taken_over_under_load() {
-    for round in 0..number("STERNPOST_TAKEOVERS", ROUNDS) {
-        let seed = number("STERNPOST_SEED", SEED) + round;
+    for seed in seeds("17", "17-19") {
         let plan = Plan::new(Kind::Etcd, 3).flag("--snapshot-count=500");
         let mut cluster = plan.inside(&Environment::of_run(seed)).start();
         let mut run = Rounds::new(seed);
-        let way = ["killed", "stopped one by one", "killed one by one"][(round % 3) as usize];
-        let end = |cluster: &mut Cluster| match round % 3 {
-            0 => cluster.kill_all(),
-            1 => (0..3).for_each(|nth| {
+        let way = ["stopped one by one", "killed one by one", "killed"][(seed % 3) as usize];
+        let end = |cluster: &mut Cluster| match seed % 3 {
+            0 => (0..3).for_each(|nth| {
                 cluster.stop(nth);
             }),
-            _ => (0..3).for_each(|nth| cluster.kill(nth)),
+            1 => (0..3).for_each(|nth| cluster.kill(nth)),
+            _ => cluster.kill_all(),
         };
         let fault = MemberFault {
             members: &[],
@@ -205,7 +199,7 @@ async fn a_takeover_that_was_cut_off_starts_over() {
     let mut etcd = Plan::new(Kind::Etcd, 1).without_fsync().start();
     work(&mut etcd.client(0), 4, 600).await;
     etcd.kill(0);
-    let mut random = StdRng::seed_from_u64(number("STERNPOST_SEED", SEED));
+    let mut random = StdRng::seed_from_u64(seed(17));
     let data = etcd.member(0).data_dir().to_owned();
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
     let place = dir.path().join("data");

@@ -11,7 +11,7 @@ use sternpost_conformance::auth::{log_in, set_up};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::environment::security::Security;
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::seed;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::tls::credentials::Credentials;
 use sternpost_conformance::tls::pki::Pki;
@@ -207,7 +207,7 @@ async fn check(anonymous: &Client, acked: &AcknowledgedChanges) {
 }
 
 async fn run_takeover(security: &Security) {
-    let mut random = StdRng::seed_from_u64(number("STERNPOST_SEED", SEED));
+    let mut random = StdRng::seed_from_u64(seed(SEED));
     let plan = Plan::new(Kind::Etcd, 3).flag("--bcrypt-cost=4");
     let mut cluster = plan.secured(security).start();
     set_up(&cluster.client(0))

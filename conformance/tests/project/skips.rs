@@ -7,7 +7,7 @@ use sternpost_conformance::binaries::root;
 
 const TEST: &str = "skips::a_skip_is_listed_and_counted_or_fails";
 /// Set in the child process, which plays the test that skips.
-const CHILD: &str = "STERNPOST_SKIPPING_TEST";
+const CHILD: &str = "STERNPOST_CHILD";
 
 #[test]
 fn a_skip_is_listed_and_counted_or_fails() {

@@ -21,7 +21,7 @@ use sternpost_raft::{
 use sternpost_storage::{Rejection, StateChange};
 
 /// The environment variable that passes the data directory to the child process of the kill test.
-const CHILD_DIR: &str = "STERNPOST_TEST_CHILD_DIR";
+const CHILD_DIR: &str = "STERNPOST_CHILD";
 
 #[tokio::test]
 async fn puts_survive_a_restart() {

@@ -13,7 +13,7 @@ use std::{
 };
 
 /// The environment variable that passes the seed to a simulation process.
-pub const SEED: &str = "STERNPOST_SIMULATE";
+pub const SEED: &str = "STERNPOST_CHILD";
 
 thread_local! {
     /// The seed of the random bytes on this thread.
@@ -25,7 +25,7 @@ thread_local! {
 /// Whether this process runs a simulation. Must not allocate.
 fn simulates() -> bool {
     // SAFETY: the name ends with a zero, and the environment is not changed.
-    !unsafe { libc::getenv(c"STERNPOST_SIMULATE".as_ptr()) }.is_null()
+    !unsafe { libc::getenv(c"STERNPOST_CHILD".as_ptr()) }.is_null()
 }
 
 /// Sets the time that the standard library and the runtimes see.

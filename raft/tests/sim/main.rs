@@ -6,8 +6,8 @@
 //! The log uses simulated files that lose unsynced data in a crash, and the state machine uses the
 //! in-memory store. gRPC, RocksDB and threads are left out; other suites test them.
 //!
-//! - `cargo test -p sternpost-raft --test sim`: runs 60 seeds.
-//! - `SEEDS=1-2000 cargo test ...`: runs these seeds.
+//! - `cargo test -p sternpost-raft --test sim`: runs 30 seeds, or 2,000 at full size.
+//! - `STERNPOST_SEEDS=1-200 cargo test ...`: runs these seeds.
 //! - `make sim SEED=17`: runs one seed and prints its events.
 //! - `make sim SEED=1 SCENARIO=drain`: runs one of the `scenarios` instead of random faults.
 //!
@@ -37,7 +37,7 @@ mod trace;
 mod weather;
 mod world;
 
-use runner::{Run, run_all, seeds};
+use runner::{Run, run_all};
 
 /// Runs one seed. This is the test that each child process runs.
 #[test]
@@ -47,7 +47,7 @@ fn one_seed() {
 
 #[test]
 fn seeds_keep_every_promise() {
-    let seeds = seeds();
+    let seeds = sternpost_size::seeds("1-30", "1-2000");
     let runs = run_all(&seeds, None);
     let violation: Vec<&Run> = runs.iter().filter(|run| run.violation.is_some()).collect();
     for run in &violation {

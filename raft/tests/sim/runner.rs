@@ -10,12 +10,9 @@ use std::{
     thread,
 };
 
-/// The seeds that run by default.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=30;
-
 /// If this environment variable is set, the events of a seed are printed as they happen. If its
 /// value is `messages`, the network messages are printed as well.
-const SHOW_VARIABLE: &str = "STERNPOST_SIMULATE_SHOW";
+const SHOW_VARIABLE: &str = "STERNPOST_TRACE";
 
 /// The environment variable that names a scenario to run instead of random faults.
 const SCENARIO_VARIABLE: &str = "SCENARIO";
@@ -40,18 +37,6 @@ impl Run {
             .map(|name| format!(" {SCENARIO_VARIABLE}={name}"));
         let scenario = scenario.unwrap_or_default();
         format!("seed {seed} wrong: {violation}\n  again: make sim SEED={seed}{scenario}")
-    }
-}
-
-/// The seeds to run: `SEEDS=17` or `SEEDS=1-2000`.
-pub fn seeds() -> Vec<u64> {
-    let Ok(given) = env::var("SEEDS") else {
-        return SEEDS.collect();
-    };
-    let number = |text: &str| text.trim().parse::<u64>().unwrap();
-    match given.split_once('-') {
-        Some((first, last)) => (number(first)..=number(last)).collect(),
-        None => vec![number(&given)],
     }
 }
 

@@ -6,7 +6,7 @@ mod search;
 
 use crate::{api, gateway, rpc, transport};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use std::{env, fs, path::Path, thread};
+use std::{fs, path::Path, thread};
 use sternpost_bolt::testing as bolt;
 use sternpost_datadir::snapshot;
 use sternpost_datadir::takeover;
@@ -58,13 +58,10 @@ const TARGETS: [(&str, Target); 20] = [
     ),
 ];
 
-/// The number of damaged inputs for each target. `STERNPOST_CASES` overrides it.
-const CASES: u32 = 300;
-
 #[test]
 fn corpus_and_mutated_inputs_violate_no_invariant() {
-    let cases = env::var("STERNPOST_CASES").ok();
-    let cases = cases.map_or(CASES, |cases| cases.parse().expect("a number"));
+    // The number of damaged inputs for each target.
+    let cases: u32 = sternpost_size::size(300, 2000);
     for (corpus, target) in TARGETS {
         let mut inputs = Vec::new();
         for input in fs::read_dir(Path::new("..").join(corpus)).expect(corpus) {
@@ -73,7 +70,7 @@ fn corpus_and_mutated_inputs_violate_no_invariant() {
             inputs.push(fs::read(&path).expect("a file"));
             target(&inputs[inputs.len() - 1]);
         }
-        let mut rng = StdRng::seed_from_u64(cases.into());
+        let mut rng = StdRng::seed_from_u64(sternpost_size::seed(cases.into()));
         for _ in 0..cases {
             let input = PrintOnPanic(corpus, mutated(&inputs, &mut rng));
             target(&input.1);

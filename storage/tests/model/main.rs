@@ -2,9 +2,8 @@
 //! RocksDB) and in batch size. The model and the stores must give the same results, and all stores
 //! must have the same digest.
 //!
-//! `STERNPOST_CASES` sets the number of runs. A failure prints a short script.
-//! Save it under `testscripts/`, with `---` as the last line, to add it to the
-//! golden tests.
+//! A failure prints a short script. Save it under `testscripts/`, with `---` as the last line, to
+//! add it to the golden tests.
 
 mod auth;
 mod crowd;
@@ -28,7 +27,6 @@ use sternpost_storage::testing::{
 };
 use tempfile::TempDir;
 
-const CASES: u32 = 160;
 /// RocksDB gets fewer cases, because opening a database takes as long as a whole run in memory.
 const CASES_PER_ROCKSDB_CASE: u32 = 10;
 /// Large cases are rarer, because a run with thousands of keys takes a hundred times as long as a
@@ -165,11 +163,12 @@ fn explore(
     }
 }
 
+/// The number of runs. `scripts/mutants.sh` lowers it with proptest's own variable.
 fn cases() -> u32 {
-    let cases = env::var("STERNPOST_CASES").ok();
-    cases.map_or(CASES, |cases| {
-        cases.parse().expect("STERNPOST_CASES is a number")
-    })
+    match env::var("PROPTEST_CASES") {
+        Ok(cases) => cases.parse().expect("PROPTEST_CASES is a number"),
+        Err(_) => sternpost_size::size(160, 2000),
+    }
 }
 
 fn in_memory() -> Vec<Candidate> {

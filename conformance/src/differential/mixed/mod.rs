@@ -1,8 +1,5 @@
 //! Sends random requests to random members of a cluster of two etcd members and one Sternpost member,
 //! and compares the whole state of all three.
-//!
-//! `STERNPOST_MIXED_SEEDS` (default 2) is the number of runs, `STERNPOST_SEED` (1) the first seed, and
-//! `STERNPOST_MIXED_OPS` (400) the number of requests in a run.
 
 mod state;
 mod upkeep;
@@ -14,8 +11,8 @@ use super::users::{ANONYMOUS, CallerClients, CallerIdentity};
 use crate::client::Client;
 use crate::cluster::{Cluster, Plan};
 use crate::environment::security::Security;
-use crate::ledger::restarts::number;
 use crate::target::Kind;
+use crate::{seeds, size};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::BTreeMap;
@@ -35,10 +32,9 @@ const COMPARE_EVERY: u64 = 100;
 /// # Panics
 /// When the members differ, or one of them exits.
 pub async fn run(etcd: &Path) {
-    let first = number("STERNPOST_SEED", 1);
-    for seed in first..first + number("STERNPOST_MIXED_SEEDS", 2) {
+    for seed in seeds("1-2", "1-50") {
         let mut run = Run::start(etcd, seed).await;
-        for round in 0..number("STERNPOST_MIXED_OPS", 400).div_ceil(COMPARE_EVERY) {
+        for round in 0..size(400, 5000) / COMPARE_EVERY {
             let leader = [OURS, run.rng.random_range(1..MEMBERS)][(seed + round) as usize % 2];
             run.cluster.make_leader(leader).await;
             for _ in 0..COMPARE_EVERY {

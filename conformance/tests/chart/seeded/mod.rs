@@ -4,8 +4,6 @@
 //! acknowledged write unless a majority of volumes was lost. Whenever no fault is active, a release
 //! must also become ready or log a remedy. After `Recover`, which follows the remedies, it must be
 //! ready.
-//!
-//! `STERNPOST_CHART_SEEDS` is `N` or `N-M`. `STERNPOST_CHART_JOBS` seeds run at once.
 
 mod load;
 mod operator;
@@ -15,16 +13,17 @@ mod volumes;
 
 use plan::{Action, Step};
 use release::Release;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use std::{panic::catch_unwind, thread};
 use sternpost_conformance::chart::{Fault, LIMIT, Manifests, StatefulSet, chart_dir, helm};
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::{repeat_with, seeds};
 
 /// Names and client ports. The ports differ, so that no put reaches the wrong release.
 const RELEASES: [(&str, u16); 2] = [("my-etcd", 2379), ("your-etcd", 3379)];
 /// The pause between two runs of the controller.
 const TICK: Duration = Duration::from_millis(300);
+const SEEDS_AT_ONCE: usize = 4;
 
 #[test]
 fn two_releases_keep_the_promise() {
@@ -36,29 +35,19 @@ let timer = "--set=extraEnvVars[0].name=ETCD_HEARTBEAT_INTERVAL,extraEnvVars[1].
 let millis = "--set-string=extraEnvVars[0].value=400,extraEnvVars[1].value=2000";
         Manifests::render_release(name, &chart_dir(), &[&values, timer, millis]).expect("the chart renders")
     });
-    let seeds = std::env::var("STERNPOST_CHART_SEEDS").unwrap_or_else(|_| "2-3".to_owned());
-    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let [first, last] = [first, last].map(|it| it.parse::<u64>().expect("N or N-M"));
-    let next = AtomicU64::new(first);
+    let queue = Mutex::new(seeds("2-3", "1-200").into_iter());
     let job = || -> Vec<u64> {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
-        seeds
-            .take_while(|seed| *seed <= last)
+        std::iter::from_fn(|| queue.lock().expect("no holder panics").next())
             .filter(|seed| !passes(*seed, &manifests))
             .collect()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
-        let jobs: Vec<_> = (0..number("STERNPOST_CHART_JOBS", 4))
-            .map(|_| scope.spawn(job))
-            .collect();
+        let jobs: Vec<_> = (0..SEEDS_AT_ONCE).map(|_| scope.spawn(job)).collect();
         jobs.into_iter()
             .flat_map(|it| it.join().expect("jobs catch panics"))
             .collect()
     });
-    assert!(
-        failed.is_empty(),
-        "repeat with STERNPOST_CHART_SEEDS set to one of {failed:?}"
-    );
+    assert!(failed.is_empty(), "{}", repeat_with(&failed));
 }
 
 fn passes(seed: u64, manifests: &[Manifests; 2]) -> bool {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::environment::security::Security;
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::size;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::tls::authority::{Authority, Issued, Subject};
 use sternpost_conformance::tls::credentials::Credentials;
@@ -16,8 +16,6 @@ use sternpost_proto::etcdserverpb as pb;
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
-/// Number of successive CAs.
-const ROTATIONS: u64 = 10;
 /// Clients that open a new connection for each request.
 const CLIENTS: usize = 4;
 /// The number of requests between two steps of a rotation, so that every step is tested under load.
@@ -113,7 +111,7 @@ async fn ca_rotation_fails_no_request() {
         let (load, endpoint) = (Arc::clone(&load), target.endpoint().to_owned());
         clients.spawn(async move { load.run(&endpoint).await });
     }
-    for number in 1..=number("STERNPOST_ROTATIONS", ROTATIONS) {
+    for number in 1..=size(10, 50) {
         let next = Generation::new(number);
         replace(&files, &load, &now, &next).await;
         put(&old_connection).await.expect("old connections live on");

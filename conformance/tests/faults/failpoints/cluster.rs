@@ -7,6 +7,7 @@ use sternpost_conformance::failpoints::Failpoints;
 use sternpost_conformance::ledger::cluster::MemberFault;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{check, load};
+use sternpost_conformance::seed;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
@@ -100,7 +101,7 @@ impl Fixture {
         Self {
             cluster,
             points,
-            run: Rounds::new(SEED).brief(),
+            run: Rounds::new(seed(SEED)).brief(),
         }
     }
 

@@ -8,6 +8,7 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::failpoints::Failpoints;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{Ledger, check, load};
+use sternpost_conformance::seed;
 use sternpost_conformance::target::Target;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
@@ -81,7 +82,7 @@ impl Fixture {
         ]);
         Self {
             points,
-            run: Rounds::new(SEED).brief(),
+            run: Rounds::new(seed(SEED)).brief(),
             target,
         }
     }

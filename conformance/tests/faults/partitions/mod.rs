@@ -1,6 +1,6 @@
 //! During a partition, each member shows clients and probes the same signals as etcd does.
 //!
-//! `STERNPOST_PARTITIONS` selects the partitions: `all`, or their names with commas between them.
+//! The full size runs all partitions. `STERNPOST_FAULTS` selects some by name, separated by commas.
 
 mod shapes;
 mod signals;
@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{Addresses, Plan};
 use sternpost_conformance::network::{Network, Protocol, links::Rule};
+use sternpost_conformance::size;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 
@@ -35,11 +36,12 @@ fn five_members_show_what_etcd_shows() {
     compare_all(5, "01|234,01>2>3>4,0|23 1|34 2|4");
 }
 
-fn compare_all(members: usize, default: &str) {
+fn compare_all(members: usize, quick: &str) {
     if let Err(why) = Network::run(Protocol::Ipv4, 1, 0, |_| ()) {
         return Network::missing(&why);
     }
-    let selected = std::env::var("STERNPOST_PARTITIONS").unwrap_or_else(|_| default.to_owned());
+    let selected =
+        std::env::var("STERNPOST_FAULTS").unwrap_or_else(|_| size(quick, "all").to_owned());
     let mut partitions = shapes::selected(&selected);
     partitions.retain(|partition| partition.size() == members);
     partitions.retain(|partition| !(0..ATTEMPTS).any(|_| is_equal(partition)));

@@ -4,8 +4,7 @@
 //! time, under the same load. Where etcd serves again, Sternpost must do so within 1.5 times etcd's
 //! gap plus two election timeouts. No read may be stale, and no write may be lost.
 //!
-//! `STERNPOST_WEATHER_SEEDS` selects the seeds, as in `1-60` or `7,12`. `STERNPOST_WEATHER_JOBS`
-//! seeds run at once. A failed attempt prints a directory with the members' logs and all requests.
+//! A failed attempt prints a directory with the members' logs and all requests.
 
 mod cpu;
 mod draw;
@@ -21,10 +20,13 @@ use history::Outage;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::{repeat_with, seeds};
 
 /// Short seeds that need little CPU time and no cgroups.
 const QUICK_SEEDS: &str = "6,12,15";
+
+/// Two idle cores are enough for this many seeds.
+const SEEDS_AT_ONCE: usize = 3;
 
 /// A split vote or a stalled process can double a gap of either server. A gap fails a seed if it is
 /// too long in each attempt.
@@ -52,7 +54,7 @@ fn sternpost_serves_wherever_etcd_serves() {
     if !site::is_supported() {
         return;
     }
-    let seeds = selected_seeds();
+    let seeds = seeds(QUICK_SEEDS, "1-60");
     // Busy neighbours fill most of one core, so the first job gets all seeds that have them.
     let is_busy = |seed: &u64| Weather::draw(*seed).layout.cpu == Cpu::BusyNeighbours;
     let (mut busy, rest): (Vec<u64>, Vec<u64>) = seeds.iter().copied().partition(is_busy);
@@ -63,30 +65,17 @@ fn sternpost_serves_wherever_etcd_serves() {
         seeds.filter(|seed| !passes(*seed, &sums)).collect()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
-        let jobs = (0..number("STERNPOST_WEATHER_JOBS", 3)).map(|_| std::mem::take(&mut busy));
+        let jobs = (0..SEEDS_AT_ONCE).map(|_| std::mem::take(&mut busy));
         let jobs: Vec<_> = jobs.map(|own| scope.spawn(move || job(own))).collect();
         jobs.into_iter().flat_map(|it| it.join().unwrap()).collect()
     });
     let [ours, theirs] = sums.into_inner().unwrap();
     println!("Sternpost: {ours:.1?}\netcd: {theirs:.1?}");
-    assert!(
-        failed.is_empty(),
-        "repeat with STERNPOST_WEATHER_SEEDS from {failed:?}"
-    );
+    assert!(failed.is_empty(), "{}", repeat_with(&failed));
     if seeds.len() >= SUMMED_SEEDS_MIN {
         assert!(ours.gaps < theirs.gaps);
         assert!(ours.failed_requests < theirs.failed_requests);
     }
-}
-
-fn selected_seeds() -> Vec<u64> {
-    let text = std::env::var("STERNPOST_WEATHER_SEEDS").unwrap_or_else(|_| QUICK_SEEDS.to_owned());
-    let ranges = text.split(',').flat_map(|range| {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let [first, last] = [first, last].map(|it| it.parse::<u64>().expect("N or N-M"));
-        first..=last
-    });
-    ranges.collect()
 }
 
 /// Runs a seed, and prints a line for each attempt.

@@ -37,12 +37,11 @@ const WATCHERS: i64 = 50;
 
 #[tokio::test]
 async fn operations_cost_no_more_instructions_than_before() {
-    let mode = std::env::var("STERNPOST_INSTRUCTIONS").unwrap_or_default();
     if !callgrind::available() {
         sternpost_conformance::skip("valgrind is not installed");
         return;
     }
-    if mode == "write" {
+    if std::env::var_os("UPDATE").is_some() {
         write(count_all(REPEATS).await);
         return;
     }

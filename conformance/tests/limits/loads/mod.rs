@@ -2,7 +2,7 @@
 //! never killed for its memory.
 //!
 //! A seed draws a container, a disk and one or two loads, and a single member of each server gets
-//! them in turn. `STERNPOST_LOAD_SEEDS` selects the seeds, as in `1-30` or `7,12`.
+//! them in turn.
 
 mod client;
 mod draw;
@@ -12,6 +12,7 @@ mod trial;
 
 use draw::Case;
 use sternpost_conformance::target::Kind;
+use sternpost_conformance::{repeat_with, seeds};
 
 /// Seeds that need little time.
 const QUICK_SEEDS: &str = "6,28,30";
@@ -36,32 +37,19 @@ fn sternpost_serves_whatever_etcd_serves() {
     if !trial::has_slow_disks() {
         return;
     }
-    let seeds = selected_seeds();
+    let seeds = seeds(QUICK_SEEDS, "1-30");
     let (mut served, mut failed) = (0, Vec::new());
     for seed in &seeds {
         let mut verdicts = (0..ATTEMPTS).map(|_| compare(*seed));
         match verdicts.find(|it| *it != Verdict::TimedOut) {
             Some(Verdict::BothServe) => served += 1,
             Some(Verdict::TooMuchForEtcd) => {}
-            _ => failed.push(seed),
+            _ => failed.push(*seed),
         }
     }
     println!("both serve {served} of {} seeds", seeds.len());
-    assert!(
-        failed.is_empty(),
-        "repeat with STERNPOST_LOAD_SEEDS from {failed:?}"
-    );
+    assert!(failed.is_empty(), "{}", repeat_with(&failed));
     assert!(seeds.len() < COUNTED_SEEDS_MIN || 2 * served >= seeds.len());
-}
-
-fn selected_seeds() -> Vec<u64> {
-    let text = std::env::var("STERNPOST_LOAD_SEEDS").unwrap_or_else(|_| QUICK_SEEDS.to_owned());
-    let ranges = text.split(',').flat_map(|range| {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let [first, last] = [first, last].map(|it| it.parse::<u64>().expect("N or N-M"));
-        first..=last
-    });
-    ranges.collect()
 }
 
 fn compare(seed: u64) -> Verdict {

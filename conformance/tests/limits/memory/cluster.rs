@@ -1,8 +1,7 @@
 //! Three members stay below their memory limit under every kind of request at the largest sizes, with
 //! clients that stall, cancel or time out, with a slow peer, and during a replay.
 //!
-//! `STERNPOST_MEMORY_SEEDS` (default 1) is the number of runs. Odd seeds have a limit of 256 MiB, and
-//! even seeds one of 500 MiB.
+//! Odd seeds have a limit of 256 MiB, and even seeds one of 500 MiB.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all};
@@ -10,6 +9,7 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRa
 use std::time::Duration;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
+use sternpost_conformance::seeds;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::usage::rss_peak_mib;
 use sternpost_conformance::work::greedy::huge_txn;
@@ -189,8 +189,7 @@ fn check(cluster: &Cluster, limit_mib: u32, when: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_stays_below_its_limit() {
-    let seeds = std::env::var("STERNPOST_MEMORY_SEEDS").map_or(1, |it| it.parse().unwrap());
-    for seed in 1..=seeds {
+    for seed in seeds("1", "1-6") {
         let limit_mib = if seed % 2 == 1 { 256 } else { 500 };
         let plan = Plan::new(Kind::Sternpost, 3)
             .without_fsync()

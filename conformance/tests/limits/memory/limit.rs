@@ -1,7 +1,7 @@
 //! `--sternpost-memory-limit` holds under slow lists, watches and puts, and every request completes.
 //!
-//! `STERNPOST_MEMORY=full` adds a limit of 1 GiB, makes the lists longer, and sends an event of each
-//! size to every watch.
+//! The full size adds a limit of 1 GiB, makes the lists longer, and sends an event of each size to
+//! every watch.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -9,6 +9,7 @@ use http_body_util::BodyExt as _;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
+use sternpost_conformance::size;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::rss_peak_mib;
 use sternpost_conformance::work::raw::RawGrpcClient;
@@ -24,11 +25,8 @@ const WRITERS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_limit_holds_and_every_request_completes() {
-    let (limits_mib, list_bytes, put_bytes): (&[u32], _, _) =
-        match std::env::var("STERNPOST_MEMORY").as_deref() {
-            Ok("full") => (&[256, 1024], 30_000_000, usize::MAX),
-            _ => (&[256], 7_000_000, 60_000_000),
-        };
+    let limits_mib: &[u32] = size(&[256][..], &[256, 1024]);
+    let (list_bytes, put_bytes) = (size(7_000_000, 30_000_000), size(60_000_000, usize::MAX));
     for limit_mib in limits_mib {
         for value_bytes in [1000, 100_000, 1_000_000] {
             let plan = Plan::new(Kind::Sternpost).without_fsync();

@@ -7,8 +7,7 @@
 //!   defragmentation and restarts still work.
 //!
 //! An etcd without a quota gets every accepted write. It says how much the data takes there, and must
-//! end with the same hash. `STERNPOST_SPACE_SEEDS=1-100` selects the seeds. The test needs root to
-//! mount volumes.
+//! end with the same hash. The test needs root to mount volumes.
 
 mod load;
 mod run;
@@ -17,20 +16,15 @@ mod volumes;
 
 use rand::RngExt as _;
 use run::Run;
+use sternpost_conformance::seeds;
 
 /// The steps after the first load.
 const STEPS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volumes_keep_the_promise() {
-    let seeds = std::env::var("STERNPOST_SPACE_SEEDS").unwrap_or_else(|_| "1-2".to_owned());
-    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let number = |text: &str| {
-        text.parse::<u64>()
-            .expect("STERNPOST_SPACE_SEEDS is N or N-M")
-    };
-    for seed in number(first)..=number(last) {
-        println!("STERNPOST_SPACE_SEEDS={seed}");
+    for seed in seeds("1-2", "1-100") {
+        println!("seed {seed}");
         let Some(mut run) = Run::start(seed).await else {
             return;
         };

@@ -11,7 +11,7 @@ mod world;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::seeds;
 use world::World;
 
 #[derive(Clone, Copy, Debug)]
@@ -28,10 +28,9 @@ enum Step {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: make conformance"]
 async fn flags_and_commands_do_no_harm_during_a_rolling_switch() {
-    let first = number("STERNPOST_SEED", 1);
-    for seed in first..first + number("STERNPOST_SWITCH_SEEDS", 1) {
+    for seed in seeds("1", "1-100") {
         let version = ["3.6", "3.7", "3.5"][(seed % 3) as usize];
-        println!("STERNPOST_SEED={seed}: etcd {version}");
+        println!("seed {seed}: etcd {version}");
         switch(World::start(seed, version)).await;
         println!("seed {seed} has passed");
     }

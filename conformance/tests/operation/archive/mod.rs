@@ -1,10 +1,5 @@
 //! Tests the server's built-in full backups and continuous archive, including restores to any point
 //! in time.
-//!
-//! - `STERNPOST_ARCHIVE_MOMENTS` (default 8): how many revisions and times are restored.
-//! - `STERNPOST_ARCHIVE_ROUNDS` (default 1): how many times a whole cluster is lost and restored.
-//! - `STERNPOST_LIFE_CYCLES` (default 3): how many seeds of the life cycle run, from
-//!   `STERNPOST_SEED` on; `STERNPOST_LIFE_CYCLES_AT_ONCE` (default 3) of them in parallel.
 
 mod compressed;
 mod interrupted;
@@ -22,10 +17,9 @@ use std::time::{Duration, SystemTime};
 use sternpost_conformance::backup_tool::BackupTool;
 use sternpost_conformance::cluster;
 use sternpost_conformance::faulty_store::{FaultyStore, StoreFault};
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::object_store::ObjectStore;
 use sternpost_conformance::target::{Kind, Plan, Target};
-use sternpost_conformance::{binaries, snapshots, wait};
+use sternpost_conformance::{binaries, seed, seeds, size, snapshots, wait};
 use tempfile::TempDir;
 
 /// How long to wait for a step such as a backup. The steps take seconds on an idle machine.
@@ -60,9 +54,9 @@ async fn any_moment_can_be_restored() {
     let tool = BackupTool::default();
     assert_eq!(tool.names(&url).len(), 1, "{}", target.log_text());
     let mut live = target.client().await;
-    let mut random = StdRng::seed_from_u64(number("STERNPOST_SEED", 1));
+    let mut random = StdRng::seed_from_u64(seed(1));
     let (first, last) = (load.oldest(), newest);
-    for _ in 0..number("STERNPOST_ARCHIVE_MOMENTS", 8) {
+    for _ in 0..size(8, 50) {
         let revision = random.random_range(first..=last);
         let restored = tool.restore(&url, &["--at-revision", &revision.to_string()]);
         let mut copy = restored.target.client().await;
@@ -155,9 +149,9 @@ async fn a_lost_cluster_is_restored_from_the_object_store() {
     let tool = BackupTool {
         variables: store.variables().into(),
     };
-    for round in 0..number("STERNPOST_ARCHIVE_ROUNDS", 1) {
-        let mut random = StdRng::seed_from_u64(number("STERNPOST_SEED", 1) + round);
-        let url = format!("{URL}/{round}");
+    for seed in seeds("1", "1-20") {
+        let mut random = StdRng::seed_from_u64(seed);
+        let url = format!("{URL}/{seed}");
         let mut cluster = cluster::Plan::new(Kind::Sternpost, 3)
             .flag(&format!("--sternpost-backup-url={url}"))
             .environment(store.server_variables(&store.address()))
@@ -184,7 +178,7 @@ async fn a_lost_cluster_is_restored_from_the_object_store() {
             status::state(&mut cluster.client(0), state.revision).await
         );
         println!(
-            "round {round}: {} of {} writes in {time:?} restored",
+            "seed {seed}: {} of {} writes in {time:?} restored",
             state.keys.len(),
             load.acknowledged()
         );

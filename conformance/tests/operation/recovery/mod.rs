@@ -2,9 +2,6 @@
 //! recoveries. After each step it must have the expected keys, and so must the cache of a client
 //! that has watched throughout. A second series of seeds draws the `disasters`, after which an
 //! `operator` does only what `sternpost check` prints.
-//!
-//! `STERNPOST_RECOVERY_SEEDS` (default 2) seeds run from `STERNPOST_SEED` on, each with
-//! `STERNPOST_RECOVERY_STEPS` (default 3) steps.
 
 mod cache;
 mod directories;
@@ -18,7 +15,7 @@ mod world;
 use hosts::{Hosts, LIMIT};
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use std::{panic::catch_unwind, thread};
-use sternpost_conformance::{ledger::restarts::number, wait};
+use sternpost_conformance::{repeat_with, seeds, wait};
 use world::World;
 
 const SEEDS_AT_ONCE: usize = 2;
@@ -45,8 +42,7 @@ fn the_commands_of_check_bring_back_every_surviving_write() {
 }
 
 fn each_seed(live: fn(u64)) {
-    let first = number("STERNPOST_SEED", 1);
-    let seeds: Vec<u64> = (first..first + number("STERNPOST_RECOVERY_SEEDS", 2)).collect();
+    let seeds = seeds("1-2", "1-200");
     let mut failed = Vec::new();
     for seeds in seeds.chunks(SEEDS_AT_ONCE) {
         thread::scope(|scope| {
@@ -58,10 +54,7 @@ fn each_seed(live: fn(u64)) {
             failed.extend(results.filter_map(Result::err));
         });
     }
-    assert!(
-        failed.is_empty(),
-        "repeat with STERNPOST_RECOVERY_SEEDS=1 and STERNPOST_SEED from {failed:?}"
-    );
+    assert!(failed.is_empty(), "{}", repeat_with(&failed));
 }
 
 /// An odd seed and the next one take the two halves of one order, so they cover all steps.
@@ -70,8 +63,7 @@ fn live(seed: u64) {
     steps.shuffle(&mut StdRng::seed_from_u64(seed.div_ceil(2)));
     steps.rotate_left(seed as usize % 2 * STEPS.len() / 2);
     let mut world = World::new(seed);
-    let count = number("STERNPOST_RECOVERY_STEPS", 3) as usize;
-    for (name, step) in steps.into_iter().cycle().take(count) {
+    for (name, step) in steps.into_iter().take(STEPS.len() / 2) {
         println!("seed {seed}: {name}");
         world.keep_copy();
         step(&mut world);

@@ -4,7 +4,7 @@
 mod docs;
 mod tracked;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -106,6 +106,23 @@ fn no_source_embeds_the_build_directory() {
     let found = sources.filter(|(_, text)| text.contains(place));
     let found: Vec<String> = found.map(|(path, _)| path.display().to_string()).collect();
     none("paths from compile time", &found);
+}
+
+/// A test takes its size and its seeds from `sternpost_size`, not from variables of its own.
+#[test]
+fn tests_and_scripts_name_few_variables() {
+    let paths = ["conformance", "scripts"].map(|dir| files(&root().join(dir)));
+    let text: String = paths
+        .iter()
+        .flatten()
+        .flat_map(fs::read_to_string)
+        .collect();
+    let words = text.split(|c: char| !c.is_ascii_uppercase() && c != '_');
+    let names: BTreeSet<_> = words
+        .filter_map(|it| it.strip_prefix("STERNPOST_"))
+        .filter(|it| !it.is_empty())
+        .collect();
+    assert!(names.len() <= 20, "{names:?}");
 }
 
 fn none(what: &str, found: &[String]) {

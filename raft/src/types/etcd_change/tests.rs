@@ -1,7 +1,7 @@
 //! An exhaustive search of a small model of raft, in which some members count voters as etcd does,
 //! and the others as openraft does with [`while_uncommitted`]. Elections and replication are atomic
 //! steps. A log holds only the first entries of leaders, membership changes, and the entries that
-//! end a joint configuration. `STERNPOST_TERMS` (default 2) is the number of terms.
+//! end a joint configuration.
 
 use super::*;
 use std::collections::HashSet;
@@ -118,7 +118,7 @@ impl Model {
                 std::array::from_fn(|group| is_quorum(&entry, group as Set, is_applied))
             })
         });
-        let terms = std::env::var("STERNPOST_TERMS").map_or(2, |it| it.parse().unwrap());
+        let terms = sternpost_size::size(2, 3);
         assert!(terms <= 4, "the entries of more terms don't fit in a log");
         Self {
             terms,

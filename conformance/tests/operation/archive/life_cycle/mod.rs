@@ -10,14 +10,15 @@ mod world;
 
 use rand::seq::IndexedRandom as _;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
 use std::thread;
-use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::preload;
+use sternpost_conformance::{repeat_with, seeds};
 use tempfile::TempDir;
 use world::World;
 
 const STEPS: usize = 20;
+const SEEDS_AT_ONCE: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -62,33 +63,24 @@ const WEIGHTS: [(Step, u32); 16] = [
 fn every_restore_returns_a_state_that_the_cluster_had() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let clock = preload::library("harness/clock.c", &[], dir.path());
-    let first = number("STERNPOST_SEED", 1);
-    let (next, end) = (
-        AtomicU64::new(first),
-        first + number("STERNPOST_LIFE_CYCLES", 3),
-    );
+    let queue = Mutex::new(seeds("1-3", "1-40").into_iter());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
     let fails = |seed: &u64| {
         let run = || runtime.block_on(async { live(World::new(*seed, &clock)).await });
         panic::catch_unwind(AssertUnwindSafe(run)).is_err()
     };
     let work = || -> Vec<u64> {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        seeds.take_while(|seed| *seed < end).filter(fails).collect()
+        let seeds = std::iter::from_fn(|| queue.lock().expect("no holder panics").next());
+        seeds.filter(fails).collect()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..number("STERNPOST_LIFE_CYCLES_AT_ONCE", 3))
-            .map(|_| scope.spawn(work))
-            .collect();
+        let workers: Vec<_> = (0..SEEDS_AT_ONCE).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
             .flat_map(|worker| worker.join().expect("panics are caught"))
             .collect()
     });
-    assert!(
-        failed.is_empty(),
-        "repeat with STERNPOST_LIFE_CYCLES=1 and STERNPOST_SEED from {failed:?}"
-    );
+    assert!(failed.is_empty(), "{}", repeat_with(&failed));
 }
 
 async fn live(mut world: World) {
