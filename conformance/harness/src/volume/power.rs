@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use tempfile::TempDir;
 
 /// `_IOR('X', 125, u32)`.
@@ -26,6 +27,9 @@ const COMMIT_SECS: u32 = 900;
 /// A mounted disk. Dropping it unmounts and removes it.
 pub struct Disk {
     dir: TempDir,
+    /// The file of the loop device's request limit and its former value, while the limit is changed.
+    /// The kernel would keep a changed limit for the next user of the device.
+    former_limit: Mutex<Option<(String, String)>>,
 }
 
 impl Disk {
@@ -44,7 +48,10 @@ impl Disk {
     pub fn create_in(parent: &Path) -> Result<Self, String> {
         let dir = tempfile::Builder::new().prefix("power-").tempdir_in(parent);
         let dir = dir.map_err(|error| error.to_string())?;
-        let disk = Self { dir };
+        let disk = Self {
+            dir,
+            former_limit: Mutex::default(),
+        };
         let image = File::create(disk.image()).map_err(|error| error.to_string())?;
         image.set_len(SIZE).map_err(|error| error.to_string())?;
         fs::create_dir(disk.mount_point()).map_err(|error| error.to_string())?;
@@ -59,9 +66,9 @@ impl Disk {
         self.dir.path().join("disk")
     }
 
-    /// Limits each write request to a single page. The limit lasts until the disk is mounted again.
-    /// Without this limit, the Linux loop device reports a longer write as successful even if only
-    /// its first part fit into the backing file.
+    /// Limits each write request to a single page, until the disk is unmounted. Without this limit,
+    /// the Linux loop device reports a longer write as successful even if only its first part fit
+    /// into the backing file.
     ///
     /// # Panics
     /// When the device can't be found.
@@ -74,7 +81,16 @@ impl Disk {
             .find_map(|(device, rest)| rest.starts_with(&format!("{place} ")).then_some(device))
             .expect("the disk is mounted");
         let limit = format!("/sys/block/{device}/queue/max_sectors_kb");
-        fs::write(limit, "4").expect("the limit can be set");
+        let former = fs::read_to_string(&limit).expect("the limit can be read");
+        fs::write(&limit, "4").expect("the limit can be set");
+        let mut saved = self.former_limit.lock().expect("no holder panics");
+        saved.get_or_insert((limit, former));
+    }
+
+    /// Must precede the unmount, after which the loop device may belong to another disk.
+    fn restore_limit(&self) -> std::io::Result<()> {
+        let saved = self.former_limit.lock().expect("no holder panics").take();
+        saved.map_or(Ok(()), |(limit, former)| fs::write(limit, former))
     }
 
     /// Simulates a power failure: later writes fail.
@@ -93,6 +109,7 @@ impl Disk {
     /// # Panics
     /// When the disk can't be unmounted or mounted.
     pub fn power_on(&self) {
+        self.restore_limit().expect("the limit can be set");
         run("umount", &[&text(&self.mount_point())]).expect("no process uses the disk");
         if self.is_attached() {
             self.replace_image().expect("the image can be copied");
@@ -140,6 +157,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
+        let _ = self.restore_limit();
         let _ = run("umount", &["--lazy", &text(&self.mount_point())]);
     }
 }
