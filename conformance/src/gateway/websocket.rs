@@ -1,20 +1,19 @@
-//! A minimal WebSocket client.
+//! A WebSocket client with the handshake of a browser.
 
 use super::mask::mask;
 use crate::{http, target::Target};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
+use tokio_tungstenite::tungstenite::{self, Message, protocol::Role};
 
 /// `Sec-WebSocket-Key`, and the `Sec-WebSocket-Accept` that the server must return for it. Both are
 /// the example of RFC 6455.
 const KEY: (&str, &str) = ("dGhlIHNhbXBsZSBub25jZQ==", "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-/// The mask for payloads. Any four bytes are valid.
-const MASK: [u8; 4] = [9, 8, 7, 6];
 
 /// An open WebSocket.
 pub struct WebSocket {
-    stream: BufReader<TcpStream>,
+    socket: tungstenite::WebSocket<TcpStream>,
 }
 
 impl WebSocket {
@@ -46,15 +45,22 @@ impl WebSocket {
             head.contains("sec-websocket-protocol: bearer"),
             token.is_some()
         );
-        Self { stream }
+        let unread = stream.buffer().to_vec();
+        let socket = tungstenite::WebSocket::from_partially_read(
+            stream.into_inner(),
+            unread,
+            Role::Client,
+            None,
+        );
+        Self { socket }
     }
 
-    /// Sends a message of at most 125 bytes.
+    /// Sends a text message.
     ///
     /// # Panics
     /// When the connection is closed.
     pub fn send_text(&mut self, text: &str) {
-        self.send(0x81, text.as_bytes());
+        self.send(Message::text(text));
     }
 
     /// Sends a ping and waits for the pong.
@@ -62,8 +68,11 @@ impl WebSocket {
     /// # Panics
     /// When no pong arrives.
     pub fn ping(&mut self) {
-        self.send(0x89, b"there?");
-        assert_eq!(self.frame(), Some((0x8a, b"there?".to_vec())));
+        self.send(Message::Ping("there?".into()));
+        assert_eq!(
+            self.socket.read().ok(),
+            Some(Message::Pong("there?".into()))
+        );
     }
 
     /// Returns the next message, or `None` after the server has closed the WebSocket.
@@ -71,46 +80,15 @@ impl WebSocket {
     /// # Panics
     /// When no message arrives within the timeout.
     pub fn receive(&mut self) -> Option<Value> {
-        let mut message = Vec::new();
-        loop {
-            let (first, payload) = self.frame()?;
-            if first & 0x0f == 8 {
-                return None;
-            }
-            message.extend(payload);
-            if first & 0x80 != 0 {
-                return Some(mask(serde_json::from_slice(&message).expect("JSON")));
-            }
+        match self.socket.read().ok()? {
+            Message::Close(_) => None,
+            message => Some(mask(
+                serde_json::from_slice(&message.into_data()).expect("JSON"),
+            )),
         }
     }
 
-    fn send(&mut self, first: u8, payload: &[u8]) {
-        let length = u8::try_from(payload.len()).expect("a short message");
-        let mut frame = vec![first, 0x80 | length];
-        frame.extend(MASK);
-        frame.extend(payload.iter().zip(MASK.iter().cycle()).map(|(a, b)| a ^ b));
-        let sent = self.stream.get_mut().write_all(&frame);
-        sent.expect("the server is there");
-    }
-
-    fn frame(&mut self) -> Option<(u8, Vec<u8>)> {
-        let mut head = [0; 2];
-        self.stream.read_exact(&mut head).ok()?;
-        let length = match head[1] {
-            length @ ..126 => length.into(),
-            126 => {
-                let mut length = [0; 2];
-                self.stream.read_exact(&mut length).ok()?;
-                u16::from_be_bytes(length).into()
-            }
-            _ => {
-                let mut length = [0; 8];
-                self.stream.read_exact(&mut length).ok()?;
-                usize::try_from(u64::from_be_bytes(length)).ok()?
-            }
-        };
-        let mut payload = vec![0; length];
-        self.stream.read_exact(&mut payload).ok()?;
-        Some((head[0], payload))
+    fn send(&mut self, message: Message) {
+        self.socket.send(message).expect("the server is there");
     }
 }
