@@ -2,7 +2,10 @@
 //!
 //! A read reserves memory while its response grows, without waiting. If there is none, it only
 //! measures the response, gives back what it has, waits for the whole amount, and starts again. So
-//! no response waits while it holds memory. Short responses may overtake the line.
+//! no response waits while it holds memory.
+//!
+//! Short responses may overtake the line, and so may longer ones of light connections if they fit.
+//! Together they take at most a quarter of the pool, for which the first in line doesn't wait.
 
 use super::{
     CALL_BYTES, ConnectionMemory, MemoryPool, MemoryReservation, SMALL_MESSAGE_BYTES, Use,
@@ -34,6 +37,8 @@ pub(super) struct ResponseLine {
     first: Semaphore,
     changed: Notify,
     overtaking: Arc<Semaphore>,
+    /// The permits for longer responses.
+    passing: Arc<Semaphore>,
 }
 
 impl ResponseLine {
@@ -42,6 +47,7 @@ impl ResponseLine {
             first: Semaphore::new(1),
             changed: Notify::new(),
             overtaking: Semaphore::new(SHORT_RESPONSE_BYTES.max(pool_bytes / 12)).into(),
+            passing: Semaphore::new(pool_bytes / 6).into(),
         }
     }
 
@@ -90,7 +96,10 @@ impl Account {
 
     fn try_overtake(&self, bytes: usize) -> Option<Overtaking> {
         let take = |from: Arc<Semaphore>, bytes| from.try_acquire_many_owned(bytes as u32).ok();
-        let [own, shared] = self.overtaking(bytes)?;
+        let Some([own, shared]) = self.overtaking(bytes) else {
+            let passing = take(self.pool.line.passing.clone(), bytes)?;
+            return Some([take(self.turns.1.clone(), 0)?, passing]);
+        };
         // Slow readers can hold all shared permits, which must not delay the gets of others.
         let held = SHORT_RESPONSE_BYTES - own.available_permits() + bytes;
         let is_light =
@@ -180,7 +189,10 @@ impl ResponseMemory {
         {
             // The old permits are released first, since they count against the new ones.
             self.overtaking = None;
-            self.overtaking = account.try_overtake(bytes);
+            let is_light = self.account().bytes(Use::Unsent) <= SHORT_RESPONSE_BYTES;
+            if bytes <= SHORT_RESPONSE_BYTES || is_light && account.pool.has_room(missing) {
+                self.overtaking = account.try_overtake(bytes);
+            }
             if self.overtaking.is_none() {
                 return false;
             }

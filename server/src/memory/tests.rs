@@ -130,13 +130,30 @@ async fn only_a_few_short_responses_overtake_the_line() {
     let mut long = pin!(reserve(&heavy, 60));
     assert!(poll!(&mut long).is_pending());
     let short = response(&heavy, 4);
-    assert!(!heavy.response(0).try_grow(1) && !one.response(0).try_grow(5 * MIB));
+    assert!(!heavy.response(0).try_grow(1));
     let _short = response(&one, 4);
     let mut third = pin!(reserve(&other, 4));
     assert!(poll!(&mut third).is_pending());
     assert!(pool.account().response(0).try_grow(SMALL_MESSAGE_BYTES));
     drop(short);
     assert!(poll!(&mut third).is_ready());
+}
+
+#[tokio::test]
+async fn a_light_connection_passes_the_line_with_what_fits_and_starves_nobody() {
+    let pool = pool();
+    let [heavy, waiting, light, other] = [(); 4].map(|()| pool.account());
+    let unread = response(&heavy, 60);
+    let mut long = pin!(reserve(&waiting, 80));
+    assert!(poll!(&mut long).is_pending());
+    assert!(!heavy.response(0).try_grow(6 * MIB));
+    let requests = other.charge(Use::Request, 31 * MIB);
+    assert!(!light.response(0).try_grow(6 * MIB), "it doesn't fit");
+    drop(requests);
+    let _list = response(&light, 20);
+    assert!(!other.response(0).try_grow(6 * MIB), "too much has passed");
+    drop(unread);
+    assert!(poll!(&mut long).is_ready());
 }
 
 #[tokio::test]
