@@ -1,6 +1,7 @@
 //! The options of a store.
 
-use std::path::PathBuf;
+use crate::DiskPace;
+use std::{path::PathBuf, sync::Arc};
 
 /// The options for opening a store. They must not affect the result of any command.
 #[derive(Clone, Debug)]
@@ -23,6 +24,8 @@ pub struct StorageOptions {
     pub durability: Durability,
     /// Whether entries are recorded in the [`crate::Journal`].
     pub keeps_journal: bool,
+    /// The pace of flushes and rewrites.
+    pub pace: Arc<DiskPace>,
 }
 
 /// The compression of the history.
@@ -68,6 +71,7 @@ impl StorageOptions {
             open_files_max: 1000,
             durability: Durability::Synced,
             keeps_journal: false,
+            pace: Arc::default(),
         }
     }
 }

@@ -344,6 +344,10 @@ impl StateMachine {
     }
 }
 
+/// A store of at most this size is rewritten at full pace if a client waits. The disk is then busy
+/// for a second or two, and scripts wait no longer than for etcd.
+const UNPACED_BYTES_MAX: u64 = 512 << 20;
+
 /// Flushes and compacts the files while the writer continues. Used by the housekeeping thread.
 #[derive(Clone)]
 pub struct Flusher {
@@ -377,10 +381,18 @@ impl Flusher {
     /// old views have been dropped.
     pub fn defragment(&self) -> Result<(), Fault> {
         failpoint!("defragBeforeCopy", Fault::Backend);
-        self.drop_garbage(0, FlushPace::Full)?;
+        self.drop_garbage(0, self.pace_for_callers())?;
         failpoint!("defragAfterCopy");
         self.shared.forget_peak();
         Ok(())
+    }
+
+    /// The pace of a rewrite that a client waits for.
+    pub fn pace_for_callers(&self) -> FlushPace {
+        match self.shared.db_bytes() <= UNPACED_BYTES_MAX {
+            true => FlushPace::Full,
+            false => FlushPace::Routine,
+        }
     }
 
     /// Does the work of [`Self::defragment`], but may leave this much garbage in blob files.

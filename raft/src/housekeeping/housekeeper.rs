@@ -208,8 +208,8 @@ impl HousekeeperLoop {
         if !self.flush_is_due() {
             return Ok(());
         }
-        // The steps of a compaction run on this thread, so they wait for the flush.
-        let is_urgent = self.compaction.wanted_since.is_some()
+        // The steps of a compaction run on this thread, so its callers wait for the flush.
+        let is_urgent = self.reclaims.has_callers()
             || self.housekeeper.purger.log.is_low_on_space()
             || self
                 .housekeeper

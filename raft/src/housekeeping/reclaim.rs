@@ -146,6 +146,12 @@ impl Reclaims {
         self.defragmentation.next.is_some()
     }
 
+    /// Whether a client waits for the compaction and the rewrite after it.
+    pub(super) fn has_callers(&self) -> bool {
+        let nexts = [&self.history.next, &self.defragmentation.next];
+        nexts.into_iter().flatten().any(|it| !it.waiters.is_empty())
+    }
+
     /// The time until the next check, if it is needed soon.
     pub(super) fn poll_interval(&self) -> Option<Duration> {
         let mut nexts = [&self.history, &self.defragmentation]
@@ -223,9 +229,10 @@ impl HousekeeperLoop {
             return Ok(());
         }
         self.reclaims.has_dead_rows |= gives_up;
-        let pace = match has_callers || is_wanted {
-            true => FlushPace::Full,
-            false => FlushPace::Routine,
+        let pace = match (is_wanted, has_callers) {
+            (true, _) => FlushPace::Full,
+            (false, true) => self.housekeeper.flusher.pace_for_callers(),
+            (false, false) => FlushPace::Routine,
         };
         if self.has_unflushed_deletions
             && let Some(full) = self.try_flush(pace)?

@@ -137,6 +137,7 @@ fn context(
         state.stores.clone(),
         machine.flusher(),
         space.clone(),
+        options.storage.pace.clone(),
         observer,
     );
     let origin = Arc::new(OriginCheck::new(

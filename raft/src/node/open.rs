@@ -21,6 +21,7 @@ impl RaftNode {
     /// starts the node's threads. Returns before a leader is elected.
     pub fn open(mut options: NodeOptions) -> Result<Self, OpenError> {
         let faults = FaultReporter::new(Arc::default(), options.observer.clone());
+        options.storage.pace = faults.counters().disk_pace.clone();
         let wal = WalOptions {
             dir: options.wal_dir.clone(),
             segment_bytes: SEGMENT_BYTES,

@@ -45,6 +45,7 @@ impl FaultReporter {
 /// fault. Measurements are forwarded to the wrapped observer.
 impl Observer for FaultReporter {
     fn log_synced(&self, took: std::time::Duration) {
+        self.counters.disk_pace.log_synced(took);
         self.observer.log_synced(took);
     }
 

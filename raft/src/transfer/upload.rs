@@ -1,5 +1,5 @@
 //! The sender's file I/O: copies the store, and streams the parts that the receiver lacks. The
-//! functions are blocking, and are rate-limited to protect the leader's own writes.
+//! functions are blocking, and are paced to protect the leader's own writes.
 
 use crate::state::{LogPin, Snapshots};
 use std::{
@@ -7,26 +7,18 @@ use std::{
     io::{self, Read as _, Seek as _, SeekFrom},
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Instant,
 };
 use sternpost_proto::internal::{
     self as pb, SnapshotChunk, SnapshotPart, SnapshotUpload, snapshot_upload::Part,
 };
 use sternpost_storage::layout;
-use sternpost_storage::{Checkpoint, failpoint, snapshot};
+use sternpost_storage::{Checkpoint, DiskPace, Job, failpoint, snapshot};
 use tokio::sync::{mpsc, oneshot};
 
 /// The size of a file chunk: small enough not to delay other messages for long, and large enough to
 /// keep the overhead low.
 const CHUNK_BYTES: usize = 256 << 10;
-
-/// The number of bytes that are sent before the rate limit applies. Sending them takes a few
-/// seconds at most, and most stores are smaller than this, so they are never throttled.
-const BURST_BYTES: u64 = 512 << 20;
-
-/// The rate limit after `BURST_BYTES`, which protects the disk and the network. A store of 8 GiB
-/// takes 80 seconds, and the leader's own writes are hardly affected.
-const BYTES_PER_SEC: u64 = 96 << 20;
 
 /// The error message for a snapshot that was sent completely but must not be installed.
 const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";
@@ -94,7 +86,7 @@ impl Upload {
         let have = have.blocking_recv().map_err(gone)?;
         let mut pieces = ChunkSender {
             uploads,
-            begun: Instant::now(),
+            pace: snapshots.pace.clone(),
             sent: 0,
         };
         for (number, file) in checkpoint.files.iter().enumerate() {
@@ -141,10 +133,10 @@ fn offer(vote: pb::Vote, checkpoint: &Checkpoint) -> pb::SnapshotOffer {
     }
 }
 
-/// Sends file chunks at a limited rate.
+/// Sends file chunks at the pace of background work.
 struct ChunkSender {
     uploads: mpsc::Sender<SnapshotUpload>,
-    begun: Instant,
+    pace: Arc<DiskPace>,
     sent: u64,
 }
 
@@ -176,20 +168,13 @@ impl ChunkSender {
             if last {
                 return Ok(());
             }
-            self.throttle();
+            self.pace.wait(Job::Snapshot, got);
         }
     }
 
     fn send(&self, part: Part) -> io::Result<()> {
         let upload = SnapshotUpload { part: Some(part) };
         self.uploads.blocking_send(upload).map_err(gone)
-    }
-
-    /// Sleeps while the transfer is ahead of its rate limit.
-    fn throttle(&self) {
-        let limited = self.sent.saturating_sub(BURST_BYTES);
-        let due = Duration::from_secs_f64(limited as f64 / BYTES_PER_SEC as f64);
-        std::thread::sleep(due.saturating_sub(self.begun.elapsed()));
     }
 }
 

@@ -1,8 +1,7 @@
-// The rate limiter of disk_rate.rs. RocksDB's C interface can neither change a rate nor give reads
-// and flushes separate limits.
+// A rate limiter that leaves all decisions to disk_rate.rs. RocksDB's C interface has only limiters
+// with a fixed rate.
 
 #include <algorithm>
-#include <atomic>
 #include <cstdint>
 #include <memory>
 
@@ -18,72 +17,41 @@ struct rocksdb_ratelimiter_t {
 
 namespace {
 
-// The limits are refilled in small increments, so that no job occupies the disk for long.
-constexpr int64_t kRefillMicros = 10'000;
+using Wait = void (*)(const void* state, bool is_flush, size_t bytes);
+using Release = void (*)(const void* state);
 
 class DiskRate final : public RateLimiter {
  public:
-  DiskRate(int64_t read_rate, int64_t flush_rate) : RateLimiter(Mode::kAllIo), reads_(Limit(read_rate)), writes_(Limit(read_rate)), flushes_(Limit(flush_rate)) {}
+  DiskRate(const void* state, Wait wait, Release release, size_t piece) : RateLimiter(Mode::kAllIo), state_(state), wait_(wait), release_(release), piece_(piece) {}
+  ~DiskRate() override { release_(state_); }
 
-  // Waits until a job may transfer some of these bytes, and returns how many.
-  size_t RequestToken(size_t bytes, size_t alignment, Env::IOPriority priority, rocksdb::Statistics* stats, OpType type) override {
-    if (type == OpType::kRead) {
-      return reads_->RequestToken(bytes, alignment, priority, stats, type);
-    }
-    // Compactions have this priority. RocksDB doesn't limit their reads of blob files.
-    if (priority == Env::IO_LOW) {
-      return writes_->RequestToken(bytes, alignment, priority, stats, type);
-    }
-    // Flushes have this priority, unless writes were already waiting when the flush began.
-    if (priority != Env::IO_HIGH) {
+  // Waits until a job may transfer some of these bytes, and returns how many. Flushes have a high
+  // priority and compactions a low one, unless writes are waiting for them.
+  size_t RequestToken(size_t bytes, size_t, Env::IOPriority priority, rocksdb::Statistics*, OpType) override {
+    if (priority != Env::IO_HIGH && priority != Env::IO_LOW) {
       return bytes;
     }
-    const int64_t piece = std::min<int64_t>(bytes, flushes_->GetSingleBurstBytes());
-    if (credit < piece) {
-      return flushes_->RequestToken(piece, alignment, priority, stats, type);
-    }
-    credit -= piece;
-    return piece;
+    bytes = std::min(bytes, piece_);
+    wait_(state_, priority == Env::IO_HIGH, bytes);
+    return bytes;
   }
 
-  // The rest of the interface refers to compactions.
-  void Request(int64_t bytes, Env::IOPriority priority, rocksdb::Statistics* stats) override { reads_->Request(bytes, priority, stats); }
-  void SetBytesPerSecond(int64_t rate) override {
-    reads_->SetBytesPerSecond(rate);
-    writes_->SetBytesPerSecond(rate);
-  }
-  int64_t GetBytesPerSecond() const override { return reads_->GetBytesPerSecond(); }
-  int64_t GetSingleBurstBytes() const override { return reads_->GetSingleBurstBytes(); }
-  int64_t GetTotalBytesThrough(Env::IOPriority priority) const override { return reads_->GetTotalBytesThrough(priority); }
-  int64_t GetTotalRequests(Env::IOPriority priority) const override { return reads_->GetTotalRequests(priority); }
-
-  // Bytes that flushes may write in addition to their rate.
-  std::atomic<int64_t> credit{0};
+  int64_t GetSingleBurstBytes() const override { return piece_; }
+  // RocksDB asks only once, for the rate at which it first admits writes when it slows them down.
+  int64_t GetBytesPerSecond() const override { return 64 << 20; }
+  void SetBytesPerSecond(int64_t) override {}
+  int64_t GetTotalBytesThrough(Env::IOPriority) const override { return 0; }
+  int64_t GetTotalRequests(Env::IOPriority) const override { return 0; }
 
  private:
-  static RateLimiter* Limit(int64_t rate) { return rocksdb::NewGenericRateLimiter(rate, kRefillMicros, 10, Mode::kAllIo); }
-
-  const std::unique_ptr<RateLimiter> reads_;
-  const std::unique_ptr<RateLimiter> writes_;
-  const std::unique_ptr<RateLimiter> flushes_;
+  const void* const state_;
+  const Wait wait_;
+  const Release release_;
+  const size_t piece_;
 };
-
-DiskRate& Of(rocksdb_ratelimiter_t* limiter) { return static_cast<DiskRate&>(*limiter->rep); }
 
 }  // namespace
 
-extern "C" rocksdb_ratelimiter_t* sternpost_disk_rate_create(int64_t read_rate, int64_t flush_rate) {
-  return new rocksdb_ratelimiter_t{std::make_shared<DiskRate>(read_rate, flush_rate)};
+extern "C" rocksdb_ratelimiter_t* sternpost_disk_rate_create(const void* state, Wait wait, Release release, size_t piece) {
+  return new rocksdb_ratelimiter_t{std::make_shared<DiskRate>(state, wait, release, piece)};
 }
-
-// Returns the previous rate.
-extern "C" int64_t sternpost_swap_read_rate(rocksdb_ratelimiter_t* limiter, int64_t rate) {
-  const int64_t previous = Of(limiter).GetBytesPerSecond();
-  Of(limiter).SetBytesPerSecond(rate);
-  return previous;
-}
-
-// Returns the previous credit.
-extern "C" int64_t sternpost_swap_flush_credit(rocksdb_ratelimiter_t* limiter, int64_t bytes) { return Of(limiter).credit.exchange(bytes); }
-
-extern "C" void sternpost_add_flush_credit(rocksdb_ratelimiter_t* limiter, int64_t bytes) { Of(limiter).credit += bytes; }

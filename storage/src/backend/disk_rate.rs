@@ -1,153 +1,178 @@
-//! Limits the rate at which RocksDB's background jobs use the disk, which they share with the raft
-//! log.
+//! Makes RocksDB's background jobs follow the member's [`DiskPace`], unless something waits for them.
 //!
-//! Compactions read and write at a fixed rate. A routine flush writes at a base rate plus twice the
-//! rate of new writes. So it doesn't queue megabytes ahead of the log's next fdatasync, but it ends
-//! long before the next memtable is full. All other flushes are unlimited.
-//!
-//! RocksDB's auto-tuned limiter isn't used: it starts at a twentieth of the maximum and grows every
-//! ten seconds, which would stall a burst of puts.
+//! RocksDB's auto-tuned limiter isn't used: it follows the jobs' demand, not the disk's latency.
 
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
+use super::pace::{DiskPace, Job};
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, Options};
+use std::{
+    ffi::c_void,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
 
-/// Half of the throughput of a common cloud disk.
-const READ_BYTES_PER_SEC: i64 = 64 << 20;
-/// In effect no limit: a compaction thread can't read this fast.
-const UNLIMITED_BYTES_PER_SEC: i64 = 4 << 30;
-/// The base rate of a routine flush, at which it takes at most half a second.
-const FLUSH_BYTES_PER_SEC: i64 = 32 << 20;
-/// For each byte that is written to a memtable, a routine flush may write this many more.
-const CREDIT_PER_BYTE: i64 = 2;
-/// More credit than flushes can use up, and far enough from an overflow.
-const UNLIMITED_CREDIT: i64 = i64::MAX / 2;
+/// Jobs write pieces of this size, and wait for each. So a sync of the log never queues behind more
+/// than a few of them. Cloud volumes count each piece as one request.
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 
-type Limiter = *mut ffi::rocksdb_ratelimiter_t;
+/// From this number of unmerged files on, rewrites are not paced. RocksDB slows writes down at 20.
+const BEHIND_FLUSHED_FILES: u64 = 12;
 
 // Defined in `disk_rate.cc`.
 unsafe extern "C" {
-    safe fn sternpost_disk_rate_create(read_rate: i64, flush_rate: i64) -> Limiter;
-    fn sternpost_swap_read_rate(limiter: Limiter, bytes_per_sec: i64) -> i64;
-    fn sternpost_swap_flush_credit(limiter: Limiter, bytes: i64) -> i64;
-    fn sternpost_add_flush_credit(limiter: Limiter, bytes: i64);
+    fn sternpost_disk_rate_create(
+        state: *const c_void,
+        wait: unsafe extern "C" fn(*const c_void, bool, usize),
+        release: unsafe extern "C" fn(*const c_void),
+        piece: usize,
+    ) -> *mut ffi::rocksdb_ratelimiter_t;
 }
 
-/// Whether a flush may be spread out.
+/// Whether a flush or a rewrite may be spread out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlushPace {
-    /// As fast as the disk allows, because something waits for the flush.
+    /// As fast as the disk allows, because something waits for it.
     Full,
     /// Slowly enough not to delay writes to the raft log.
     Routine,
 }
 
 /// The rate limiter of one database.
-pub(super) struct DiskRate(Limiter);
-
-// SAFETY: the limiter is thread-safe.
-unsafe impl Send for DiskRate {}
-// SAFETY: as above.
-unsafe impl Sync for DiskRate {}
+#[derive(Default)]
+pub(super) struct DiskRate {
+    pub(super) pace: Arc<DiskPace>,
+    /// RocksDB's own flushes aren't routine: they begin only when a memtable is full.
+    is_flush_routine: AtomicBool,
+    urgent_rewrites: AtomicUsize,
+    is_behind: AtomicBool,
+}
 
 impl DiskRate {
-    pub(super) fn new() -> Self {
-        let limiter = sternpost_disk_rate_create(READ_BYTES_PER_SEC, FLUSH_BYTES_PER_SEC);
-        let rate = Self(limiter);
-        rate.swap_credit(UNLIMITED_CREDIT);
-        rate
+    pub(super) fn new(pace: Arc<DiskPace>) -> Arc<Self> {
+        Arc::new(Self {
+            pace,
+            ..Self::default()
+        })
     }
 
     /// Makes a database use this limiter.
-    pub(super) fn apply_to(&self, options: &mut Options) {
-        // SAFETY: both pointers are valid. The options keep their own reference to the limiter.
-        unsafe { ffi::rocksdb_options_set_ratelimiter(options.as_raw_ptr(), self.0) };
-    }
-
-    /// Lifts the limit of compactions while `work` runs.
-    pub(super) fn lifted<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.swap_read_rate(UNLIMITED_BYTES_PER_SEC);
-        let result = work();
-        self.swap_read_rate(READ_BYTES_PER_SEC);
-        result
+    pub(super) fn apply_to(self: &Arc<Self>, options: &mut Options) {
+        let state = Arc::into_raw(self.clone()).cast();
+        // SAFETY: the limiter owns `state` until it calls `release`. The options keep their own
+        // reference to the limiter.
+        unsafe {
+            let limiter = sternpost_disk_rate_create(state, wait, release, PIECE_BYTES);
+            ffi::rocksdb_options_set_ratelimiter(options.as_raw_ptr(), limiter);
+            ffi::rocksdb_ratelimiter_destroy(limiter);
+        }
     }
 
     /// Runs `flush` at this pace. A flush at full pace also speeds up a routine flush that is
     /// running, because it has to wait for that one.
-    pub(super) fn paced<T>(&self, pace: FlushPace, flush: impl FnOnce() -> T) -> T {
-        self.swap_credit(match pace {
-            FlushPace::Full => UNLIMITED_CREDIT,
-            FlushPace::Routine => 0,
-        });
+    pub(super) fn flushing<T>(&self, pace: FlushPace, flush: impl FnOnce() -> T) -> T {
+        let is_routine = &self.is_flush_routine;
+        is_routine.store(pace == FlushPace::Routine, Ordering::Relaxed);
         let result = flush();
-        self.swap_credit(UNLIMITED_CREDIT);
+        is_routine.store(false, Ordering::Relaxed);
         result
     }
 
-    /// Counts bytes that were written to the memtables.
-    pub(super) fn count_written(&self, bytes: usize) {
-        // SAFETY: the limiter lives as long as `self`.
-        unsafe { sternpost_add_flush_credit(self.0, bytes as i64 * CREDIT_PER_BYTE) };
+    /// Runs `rewrite` at this pace. Rewrites run one at a time, so the full pace applies to all.
+    pub(super) fn rewriting<T>(&self, pace: FlushPace, rewrite: impl FnOnce() -> T) -> T {
+        let urgent = usize::from(pace == FlushPace::Full);
+        self.urgent_rewrites.fetch_add(urgent, Ordering::Relaxed);
+        let result = rewrite();
+        self.urgent_rewrites.fetch_sub(urgent, Ordering::Relaxed);
+        result
     }
 
-    fn swap_read_rate(&self, bytes_per_sec: i64) -> i64 {
-        // SAFETY: the limiter lives as long as `self`.
-        unsafe { sternpost_swap_read_rate(self.0, bytes_per_sec) }
+    /// Reports the largest number of flushed files that wait for their merge in any family.
+    pub(super) fn set_flushed_files(&self, files: u64) {
+        let is_behind = files >= BEHIND_FLUSHED_FILES;
+        self.is_behind.store(is_behind, Ordering::Relaxed);
     }
 
-    fn swap_credit(&self, bytes: i64) -> i64 {
-        // SAFETY: the limiter lives as long as `self`.
-        unsafe { sternpost_swap_flush_credit(self.0, bytes) }
+    /// The job that a flush or a compaction counts as, if it is paced.
+    fn paced_job(&self, is_flush: bool) -> Option<Job> {
+        if is_flush {
+            return (self.is_flush_routine.load(Ordering::Relaxed)).then_some(Job::Flush);
+        }
+        let is_urgent = self.urgent_rewrites.load(Ordering::Relaxed) > 0;
+        (!is_urgent && !self.is_behind.load(Ordering::Relaxed)).then_some(Job::Rewrite)
     }
 }
 
-impl Drop for DiskRate {
-    fn drop(&mut self) {
-        // SAFETY: this releases only our reference, which isn't used again.
-        unsafe { ffi::rocksdb_ratelimiter_destroy(self.0) };
+unsafe extern "C" fn wait(state: *const c_void, is_flush: bool, bytes: usize) {
+    // SAFETY: `state` comes from `apply_to`, and hasn't been released.
+    let rate = unsafe { &*state.cast::<DiskRate>() };
+    if let Some(job) = rate.paced_job(is_flush) {
+        rate.pace.wait(job, bytes);
     }
+}
+
+unsafe extern "C" fn release(state: *const c_void) {
+    // SAFETY: `state` comes from `apply_to`, and this is its last use.
+    drop(unsafe { Arc::from_raw(state.cast::<DiskRate>()) });
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rocksdb::{DB, DBCompressionType};
+    use rocksdb::DB;
 
     #[test]
-    fn the_limit_returns_after_it_was_lifted() {
-        let rate = DiskRate::new();
-        assert_eq!(rate.swap_read_rate(READ_BYTES_PER_SEC), 64 << 20);
-        assert_eq!(rate.lifted(|| rate.swap_read_rate(1 << 20)), 4 << 30);
-        assert_eq!(rate.swap_read_rate(1 << 20), 64 << 20);
+    fn rocksdb_asks_the_pace_except_for_urgent_work() {
+        let works: [(bool, fn(&DiskRate, &DB)); 6] = [
+            (true, |rate, db| {
+                rate.flushing(FlushPace::Routine, || flush(db))
+            }),
+            (false, |rate, db| {
+                rate.flushing(FlushPace::Full, || flush(db))
+            }),
+            (false, |_, db| flush(db)),
+            (true, |rate, db| {
+                rate.rewriting(FlushPace::Routine, || merge(db))
+            }),
+            (false, |rate, db| {
+                rate.rewriting(FlushPace::Full, || merge(db))
+            }),
+            (false, |rate, db| {
+                rate.set_flushed_files(BEHIND_FLUSHED_FILES);
+                merge(db);
+            }),
+        ];
+        for (case, (is_paced, work)) in works.into_iter().enumerate() {
+            let (dir, rate) = (tempfile::tempdir().unwrap(), DiskRate::new(Arc::default()));
+            let mut options = Options::default();
+            options.create_if_missing(true);
+            rate.apply_to(&mut options);
+            let db = DB::open(&options, dir.path()).unwrap();
+            work(&rate, &db);
+            assert_eq!(rate.pace.has_work(), is_paced, "case {case}");
+            drop((db, options));
+            assert_eq!(Arc::strong_count(&rate), 1);
+        }
     }
 
-    #[test]
-    fn a_routine_flush_spends_the_credit_of_new_writes() {
-        let (dir, rate) = (tempfile::tempdir().unwrap(), DiskRate::new());
-        let mut options = Options::default();
-        options.create_if_missing(true);
-        options.set_compression_type(DBCompressionType::None);
-        rate.apply_to(&mut options);
-        let db = DB::open(&options, dir.path()).unwrap();
-        let credit_left = |written| {
-            db.put("key", vec![0; 1 << 20]).unwrap();
-            rate.paced(FlushPace::Routine, || {
-                rate.count_written(written);
-                db.flush().unwrap();
-                rate.swap_credit(0)
-            })
-        };
-        assert_eq!(credit_left(0), 0);
-        let left = credit_left(1 << 20);
-        assert!((1000 << 10..1 << 20).contains(&left), "{left}");
-        assert_eq!(rate.swap_credit(0), UNLIMITED_CREDIT);
+    fn flush(db: &DB) {
+        db.put("key", "value").unwrap();
+        db.flush().unwrap();
+    }
+
+    fn merge(db: &DB) {
+        flush(db);
+        flush(db);
+        db.compact_range(None::<&[u8]>, None::<&[u8]>);
     }
 
     #[test]
     fn a_flush_at_full_pace_ends_the_limit_of_a_routine_one() {
-        let rate = DiskRate::new();
-        let credit = || rate.paced(FlushPace::Full, || rate.swap_credit(0));
-        assert_eq!(rate.paced(FlushPace::Routine, credit), UNLIMITED_CREDIT);
+        let rate = DiskRate::default();
+        let job = || rate.flushing(FlushPace::Full, || rate.paced_job(true));
+        assert!(rate.flushing(FlushPace::Routine, job).is_none());
     }
 }

@@ -13,6 +13,7 @@ mod layered;
 #[cfg(feature = "testing")]
 mod memory;
 mod open;
+mod pace;
 mod rocks;
 mod rocks_fault;
 mod rocks_options;
@@ -29,6 +30,7 @@ pub(crate) use memory::Memory;
 #[cfg(feature = "testing")]
 pub(crate) use memory::ROWS;
 pub(crate) use open::{open, open_read_only};
+pub use pace::{DiskPace, Job};
 #[cfg(test)]
 pub(crate) use rocks::Rocks;
 pub use threads::read_on_threads;

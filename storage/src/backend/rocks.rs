@@ -52,7 +52,7 @@ pub(crate) struct Rocks {
 /// The database, with read and write options that are reused across calls.
 struct Database {
     db: DB,
-    disk_rate: DiskRate,
+    disk_rate: Arc<DiskRate>,
     values: value_cache::ValueCache,
     write_options: WriteOptions,
     /// With these options, a write fails instead of waiting.
@@ -106,7 +106,7 @@ impl Rocks {
         open: impl FnOnce(&Options, Vec<ColumnFamilyDescriptor>) -> Result<DB, rocksdb::Error>,
     ) -> Result<Self, Fault> {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let disk_rate = DiskRate::new();
+        let disk_rate = DiskRate::new(options.pace.clone());
         let mut db_options = rocks_options::database(options, &cache, &disk_rate);
         incomplete_blobs::delete_when_abandoned(&mut db_options);
         files::recover_manually(&mut db_options);
@@ -175,7 +175,7 @@ impl Database {
                 }
             }
         }
-        self.disk_rate.count_written(batch.bytes());
+        self.disk_rate.pace.count_written(batch.bytes());
         self.db.write_opt(rocks_batch, options)?;
         let bytes = batch.bytes() + batch.len() * MEMTABLE_ROW_BYTES;
         self.unflushed_bytes
@@ -247,6 +247,9 @@ impl Database {
         let sizes = self.db.get_approximate_sizes_cf(meta, &ranges);
         self.attachment_bytes.store(sizes[0], Ordering::Relaxed);
         self.record_bytes.store(sizes[1], Ordering::Relaxed);
+        let flushed = Family::ALL.map(|family| self.flushed_files(family).unwrap_or(0));
+        self.disk_rate
+            .set_flushed_files(flushed.into_iter().fold(0, u64::max));
     }
 
     /// Returns the total size of the blob files, which hold the large values, and the number of
@@ -347,7 +350,7 @@ impl Backend for Rocks {
         };
         self.database
             .disk_rate
-            .paced(pace, || self.database.resuming(flush))?;
+            .flushing(pace, || self.database.resuming(flush))?;
         // Writes made during this flush may not be part of it, so subtract only the bytes that were
         // written before the flush. The subtraction saturates at 0, because concurrent flushes may
         // subtract the same bytes twice.

@@ -1,7 +1,7 @@
 //! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
 //! disabled, and all column families are flushed atomically.
 
-use super::disk_rate::DiskRate;
+use super::disk_rate::{DiskRate, PIECE_BYTES};
 use crate::{
     options::{Compression, StorageOptions},
     schema::{Family, rows::LARGE_VALUE_BYTES},
@@ -10,6 +10,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
     ColumnFamilyDescriptor, DBCompressionType, LogLevel, Options, WriteBufferManager,
 };
+use std::sync::Arc;
 
 /// The maximum number of memtables of a family, including those that wait for a flush. RocksDB
 /// slows writes down at the second-to-last memtable and stops them at the last. The memtables
@@ -71,7 +72,8 @@ const FILES_PER_STEP: u64 = 8;
 const MANIFEST_BYTES: usize = 256 << 10;
 /// One flush and one compaction. Compactions run one at a time, so that only one needs free space.
 const BACKGROUND_JOBS: i32 = 2;
-const BYTES_PER_SYNC: u64 = 1 << 20;
+/// A job waits until its previous piece is on the disk. The `rocksdb` crate has no method for this setting.
+const WAIT_FOR_PIECES: &str = "strict_bytes_per_sync=true";
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
 
@@ -93,8 +95,8 @@ impl Layout {
 }
 
 /// Returns the options of the database.
-pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate) -> Options {
-    let mut options = Options::default();
+pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &Arc<DiskRate>) -> Options {
+    let mut options = with_setting(WAIT_FOR_PIECES);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // Flushes all families together. Without a write-ahead log, a crash would
@@ -106,7 +108,8 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
     options.set_table_cache_num_shard_bits(shards.ilog2().cast_signed());
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_max_subcompactions(1);
-    options.set_bytes_per_sync(BYTES_PER_SYNC);
+    options.set_bytes_per_sync(PIECE_BYTES as u64);
+    options.set_writable_file_max_buffer_size(PIECE_BYTES as u64);
     // Let the kernel read ahead. Long scans open a new iterator for each step, so RocksDB's
     // readahead keeps starting over.
     options.set_advise_random_on_open(false);
@@ -126,6 +129,12 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
         cache.clone(),
     ));
     options
+}
+
+fn with_setting(setting: &str) -> Options {
+    Options::default()
+        .get_options_from_string(setting)
+        .expect("RocksDB knows the option")
 }
 
 /// The size limit for the memtables of all families together. Their memory is charged to the block
@@ -160,9 +169,7 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
         Family::Log => DELAY_REWRITES,
         Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW,
     };
-    let mut family_options = Options::default()
-        .get_options_from_string(setting)
-        .expect("RocksDB knows the option");
+    let mut family_options = with_setting(setting);
     family_options.set_block_based_table_factory(&table(family, cache));
     family_options.set_write_buffer_size(match family {
         Family::Cur | Family::Log => options.write_buffer_bytes,

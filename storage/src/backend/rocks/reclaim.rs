@@ -23,9 +23,6 @@ use std::{ffi::CStr, sync::atomic::Ordering};
 const REPLACED_BYTES_DIVISOR: u64 = 4;
 /// It is also merged if at least 1/N of its rows are tombstones.
 const TOMBSTONE_DIVISOR: u64 = 64;
-/// A caller that waits for a store of at most this size isn't slowed down by the rate limit. The disk
-/// is then busy for a second or two, and scripts wait no longer than for etcd.
-const UNTHROTTLED_BYTES_MAX: u64 = 512 << 20;
 /// On a roomy volume, garbage in blob files is reclaimed once it exceeds this size and the live values.
 const GARBAGE_BYTES_MIN: u64 = 64 << 20;
 /// Each flush can leave a blob file. Beyond this number, the files are merged. That copies all values,
@@ -119,17 +116,13 @@ impl Database {
 
     /// Implements [`crate::backend::Backend::reclaim`].
     pub(super) fn reclaim(&self, goal: Reclaim, pace: FlushPace) -> Result<(), Fault> {
-        let bytes = self.file_bytes()?;
-        let is_cramped = self.free_bytes() < 2 * bytes;
+        let is_cramped = self.free_bytes() < 2 * self.file_bytes()?;
         let work = || match goal {
             Reclaim::History => self.drop_tombstones(Family::Log, |table| table.tombstones > 0),
             Reclaim::Garbage { tolerated_bytes } => self.drop_garbage(tolerated_bytes, is_cramped),
             Reclaim::Compress => self.compress(),
         };
-        match pace == FlushPace::Full && bytes <= UNTHROTTLED_BYTES_MAX {
-            true => self.disk_rate.lifted(work),
-            false => work(),
-        }
+        self.disk_rate.rewriting(pace, work)
     }
 
     /// The steps that free the most space for the least come first. If one doesn't fit, the later ones
