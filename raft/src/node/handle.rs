@@ -108,6 +108,7 @@ impl RaftNode {
             faults: context.faults.clone(),
             leader_contact: context.leader_contact.clone(),
             candidacy: context.candidacy.clone(),
+            reports: context.reports.clone(),
             disks: context.disks.clone(),
             acknowledged: context.acknowledged.clone(),
             origin: context.origin.clone(),

@@ -40,7 +40,12 @@ impl Candidacy {
     }
 
     /// The status for the response to a heartbeat.
-    pub(crate) fn status(&self, applied: u64, room: pb::Room) -> pb::FollowerStatus {
+    pub(crate) fn status(
+        &self,
+        applied: u64,
+        room: pb::Room,
+        is_unwatched: bool,
+    ) -> pb::FollowerStatus {
         let uptime = self.started.elapsed();
         pb::FollowerStatus {
             priority: self.preference.priority,
@@ -48,6 +53,7 @@ impl Candidacy {
             uptime_millis: u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX),
             applied,
             room: room.into(),
+            is_unwatched,
         }
     }
 

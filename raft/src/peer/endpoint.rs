@@ -15,6 +15,7 @@ use super::{
     propose::{ProposalContext, Proposals},
     reach::reachable,
     read_index::{current_vote, position_confirmed_by, read_position},
+    reports::Reports,
     takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError, Transport},
 };
@@ -25,7 +26,8 @@ use crate::{
     status::{FaultReporter, NodeCounters},
     transfer::Receiver,
     types::{
-        Acknowledged, Identity, Leadership, LogId, ReadIndexError, Timing, TypeConfig, Vote,
+        Acknowledged, Identity, Leadership, LogId, Observer as _, ReadIndexError, Timing,
+        TypeConfig, Vote,
         codec::{log_id_from_message, log_id_to_message, vote_from_message, vote_to_message},
         membership::is_removed,
     },
@@ -64,6 +66,7 @@ pub(crate) struct EndpointParts {
     pub(crate) faults: FaultReporter,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) reports: Arc<Reports>,
     pub(crate) disks: Disks,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,
@@ -291,14 +294,11 @@ impl Endpoint {
         }
         self.parts.leader_contact.note(&result);
         failpoint!("raftBeforeFollowerSend");
-        let applied = self.parts.counters.applied();
+        let (applied, room) = (self.parts.counters.applied(), self.parts.disks.space.room());
+        let is_unwatched = !self.parts.faults.has_watchers();
         Ok(pb::AppendResponse {
             is_stuck: self.parts.disks.may_get_stuck(),
-            status: Some(
-                self.parts
-                    .candidacy
-                    .status(applied, self.parts.disks.space.room()),
-            ),
+            status: Some(self.parts.candidacy.status(applied, room, is_unwatched)),
             ..result.to_message()
         })
     }
@@ -478,7 +478,9 @@ impl Endpoint {
             counters: self.parts.counters.clone(),
             leadership: self.parts.leadership.clone(),
         };
-        Ok(Proposals::new(context, proposals).answers())
+        let (reports, from) = (self.parts.reports.clone(), caller.from);
+        let proposals = proposals.inspect(move |_| reports.note_call(from));
+        Ok(Proposals::new(context, proposals.boxed()).answers())
     }
 
     /// Returns the read index, for a linearizable read on a follower.
@@ -488,6 +490,7 @@ impl Endpoint {
         request: pb::ReadIndexRequest,
     ) -> Result<pb::ReadIndexResponse, PeerError> {
         self.admit(caller)?;
+        self.parts.reports.note_call(caller.from);
         let (read, refusal) = match self.parts.read_position(caller, request).await {
             Ok(read) => (
                 read.as_ref().map(log_id_to_message),

@@ -4,6 +4,7 @@
 //! end the calls to a dead member, and openraft's own shorter ones are ignored.
 
 mod append_stream;
+mod commits;
 
 use super::{
     ask::ask_until_answered,

@@ -93,6 +93,10 @@ impl Observer for FaultReporter {
         self.observer.snapshot_transfer_ended(direction, took);
     }
 
+    fn has_watchers(&self) -> bool {
+        self.observer.has_watchers()
+    }
+
     fn removed(&self) {
         self.observer.removed();
     }

@@ -60,6 +60,10 @@ impl NodeObserver {
 }
 
 impl Observer for NodeObserver {
+    fn has_watchers(&self) -> bool {
+        self.metrics.watch.watchers.get() > 0
+    }
+
     fn heartbeats_late(&self, by: Duration) {
         self.metrics.server.heartbeats_late.inc();
         tracing::warn!(

@@ -1,7 +1,7 @@
 //! The stream on which the leader sends entries to one member. The stream is ended if the member
 //! stops answering or lags too far behind.
 
-use super::{Failure, Peer};
+use super::{Failure, Peer, commits::batch_commits};
 use crate::{
     peer::{
         codec::Convert as _,
@@ -40,6 +40,7 @@ impl Peer {
         let unanswered = Unanswered::default();
         let sent = unanswered.clone();
         let mut takeover = Some(self.peers.takeover.clone());
+        let input = batch_commits(input, self.id, self.peers.reports.clone());
         // Each message of a leader that has stepped down would keep the member from voting.
         let candidacy = self.peers.candidacy.clone();
         let input = input.take_while(move |request| {
