@@ -42,6 +42,7 @@ pub use node::{
 };
 pub use space::{Admitted, EXHAUSTED, Growth, NoRoom, Space};
 pub use state::Stores;
+pub use status::BACKLOG_MAX;
 pub use types::{
     AppendGuard, Bootstrap, Identity, LeaderPreference, Leadership, MembershipError, Observer,
     OpenError, ProposalGuard, ProposeError, ReadIndexError, TransferDirection, TransferError,

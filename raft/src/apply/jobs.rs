@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     state::ReceivedSnapshot,
-    status::{FaultReporter, wait_for_space},
+    status::{FaultReporter, PanicGuard, wait_for_space},
     types::{Entry, EntryPayload},
 };
 use parking_lot::Mutex;
@@ -188,7 +188,7 @@ impl ApplyLoop {
         std::thread::Builder::new()
             .name("apply".into())
             .spawn(move || {
-                let _guard = faults.guard("apply");
+                let _guard = PanicGuard(&faults, "apply thread");
                 while let Ok(job) = self.jobs.recv() {
                     if !self.take(job) {
                         return;

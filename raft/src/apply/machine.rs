@@ -8,7 +8,7 @@
 use super::jobs::{Chunk, JobSender};
 use crate::{
     state::{Position, Positions, SnapshotData, Snapshots},
-    status::NodeCounters,
+    status::{BACKLOG_MAX, NodeCounters},
     types::{Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
     wal::{Durable, LogStore},
 };
@@ -33,6 +33,9 @@ const CHUNK_ENTRIES_MAX: usize = 4096;
 /// answered only after the last one is applied, and because the whole write batch is held in
 /// memory.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
+
+// One chunk alone must not make the member refuse proposals.
+const _: () = assert!(CHUNK_ENTRIES_MAX as u64 <= BACKLOG_MAX);
 
 /// Describes a snapshot at `position`. The store is copied only when the snapshot is sent, and may
 /// be newer by then: the receiver gets at least the state that is reported to openraft here.

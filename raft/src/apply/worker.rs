@@ -9,7 +9,7 @@ use super::{feed::Feed, housekeeper_signal::HousekeeperSignal, views::Views};
 use crate::{
     proposals::{Answer, CompletionChannels, Forwarded, Wakeups},
     state::{Position, Positions, Snapshots},
-    status::{FaultReporter, NodeCounters},
+    status::{FaultReporter, NodeCounters, PanicGuard},
     types::{
         Entry, EntryPayload, Observer as _, ProposeError, StoredMembership, codec,
         etcd_change::settled,
@@ -74,7 +74,12 @@ impl ApplyWorker {
         bytes: usize,
         apply: impl FnOnce(&mut StateMachine, &[StoredEntry]) -> Result<Option<AppliedBatch>, Fault>,
     ) -> Option<bool> {
-        let started = Instant::now();
+        let (started, faults) = (Instant::now(), self.faults.clone());
+        let _guard = PanicGuard(&faults, "state machine");
+        assert!(
+            entries.is_sorted_by(|one, next| one.log_id.index + 1 == next.log_id.index),
+            "a chunk has no gaps"
+        );
         let stored: Result<Vec<_>, _> = entries
             .iter()
             .map(|it| stored_entry(it, &self.pending))
@@ -90,6 +95,10 @@ impl ApplyWorker {
         if self.counters.has_failed() {
             return Some(false);
         }
+        assert!(
+            batch.view.applied().map(|mark| mark.index) >= entries.last().map(|it| it.log_id.index),
+            "the view contains the entries that are about to be answered"
+        );
         let readers = self.announce(&stored, &batch);
         let took = started.elapsed();
         self.faults.chunk_applied(&stored, &batch.outcomes, took);
@@ -109,11 +118,21 @@ impl ApplyWorker {
     /// position, the watch events up to that position are already on the feed. Returns the feed's
     /// readers, which still have to be woken.
     fn announce(&mut self, entries: &[StoredEntry], batch: &AppliedBatch) -> Wakeups {
-        let revisions = batch
+        let revisions: Vec<_> = batch
             .outcomes
             .iter()
             .filter_map(|outcome| outcome.events.clone())
             .collect();
+        assert!(
+            revisions.is_sorted_by(|one, next| one.revision < next.revision),
+            "events are published in order, and once"
+        );
+        assert!(
+            revisions
+                .last()
+                .is_none_or(|it| it.revision <= batch.view.revision()),
+            "the view contains the events"
+        );
         let changes: Vec<StateChange> = batch
             .outcomes
             .iter()

@@ -23,6 +23,7 @@ const COMMANDS_MAX: usize = 1024;
 
 /// The maximum size of one message, unless it contains a single larger command.
 const BYTES_MAX: usize = 1 << 20;
+const _: () = assert!(BYTES_MAX <= crate::wal::APPEND_BYTES_MAX);
 
 /// A stream of proposals to one leader in one term. It may still be connecting.
 pub(super) struct ForwardSession {

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     apply::{Applier, Raft},
     peer::Peers,
-    status::stopped,
+    status::{PanicGuard, stopped},
     types::{Bootstrap, Observer as _, OpenError},
     wal::LogStore,
 };
@@ -65,8 +65,9 @@ impl RaftThread {
         let thread = std::thread::Builder::new()
             .name("raft".into())
             .spawn(move || {
-                let _guard = setup.context.faults.guard("raft");
-                let observer = setup.context.faults.clone();
+                let faults = setup.context.faults.clone();
+                let _guard = PanicGuard(&faults, "raft thread");
+                let observer = faults.clone();
                 match tokio::runtime::Builder::new_current_thread()
                     .enable_all()
                     .on_thread_park(move || observer.raft_thread_idle())

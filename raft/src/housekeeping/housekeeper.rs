@@ -16,7 +16,7 @@ use crate::{
     apply::{Feed, HousekeeperSignal, HousekeeperWakeups, JobSender},
     space::{Reclaiming, Volume},
     state::{Positions, Snapshots},
-    status::{FULL_DISK_RETRY, FaultReporter, NodeCounters},
+    status::{FULL_DISK_RETRY, FaultReporter, NodeCounters, PanicGuard},
     types::Observer as _,
 };
 use std::{
@@ -33,7 +33,7 @@ const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
 
 /// The amount of unflushed log that triggers a flush. If only the number of entries were limited,
 /// large transactions would make the replay after a restart many times longer.
-const FLUSH_LOG_BYTES: u64 = 32 << 20;
+pub(super) const FLUSH_LOG_BYTES: u64 = 32 << 20;
 
 /// A flush is due once reads have passed this many dead rows in memtables. That takes about as long
 /// as the flush and its share of the later merges.
@@ -93,7 +93,7 @@ impl Housekeeper {
         std::thread::Builder::new()
             .name("housekeeper".into())
             .spawn(move || {
-                let _guard = faults.guard("housekeeper");
+                let _guard = PanicGuard(&faults, "housekeeper thread");
                 if let Err(fault) = work.run() {
                     faults.raise(&fault.to_string());
                 }

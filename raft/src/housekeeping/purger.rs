@@ -1,7 +1,7 @@
 //! Decides how far the log is purged. An entry is purged only after a flush of the store has
 //! covered it, and after the other members have had time to receive it.
 
-use super::retention::Retention;
+use super::{housekeeper::FLUSH_LOG_BYTES, retention::Retention};
 use crate::{
     state::{Positions, Snapshots},
     status::NodeCounters,
@@ -22,6 +22,9 @@ const PURGE_BYTES_MIN: u64 = SEGMENT_BYTES;
 /// The log may exceed the entries that it keeps for other members by this much. With the next segment,
 /// a log that keeps 64 MiB stays below 128 MiB.
 const UNPURGED_BYTES_MAX: u64 = 6 * SEGMENT_BYTES;
+
+// A flush and a purge are due before the log reaches its limit.
+const _: () = assert!(FLUSH_LOG_BYTES + PURGE_BYTES_MIN < UNPURGED_BYTES_MAX);
 
 /// How far the log may be purged, and the flush that allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,10 @@ impl Purger {
             true => self.all_flushed(flushed),
             false => self.purgeable(flushed),
         };
+        assert!(
+            purgeable <= flushed.index + 1,
+            "only flushed entries are purged"
+        );
         let should_purge = purgeable >= purged.saturating_add(self.entries_min)
             || purgeable > purged
                 && (is_low_on_space

@@ -17,7 +17,7 @@ use sternpost_storage::DiskPace;
 
 /// The maximum number of committed but unapplied entries. Above it, new proposals are refused,
 /// because their responses would come too late anyway. etcd has the same limit.
-pub(crate) const BACKLOG_MAX: u64 = 5_000;
+pub const BACKLOG_MAX: u64 = 5_000;
 
 /// The maximum number of this member's proposals in flight. Without a quorum nothing is committed,
 /// so `BACKLOG_MAX`, which counts only committed entries, would not bound the proposals.

@@ -31,14 +31,6 @@ impl FaultReporter {
             self.observer.fatal(text);
         }
     }
-
-    /// Returns a guard that raises a fault if the thread that holds it panics.
-    pub(crate) fn guard(&self, thread: &'static str) -> PanicGuard {
-        PanicGuard {
-            reporter: self.clone(),
-            thread,
-        }
-    }
 }
 
 /// The log reports its fatal errors through this type, too, so that the process sees only the first
@@ -106,17 +98,14 @@ impl Observer for FaultReporter {
     }
 }
 
-/// See [`FaultReporter::guard`].
-pub(crate) struct PanicGuard {
-    reporter: FaultReporter,
-    thread: &'static str,
-}
+/// Reports a fatal error if the named part panics while it holds the guard. A runtime would catch the
+/// panic of a task, and the member would hang.
+pub(crate) struct PanicGuard<'a>(pub(crate) &'a dyn Observer, pub(crate) &'static str);
 
-impl Drop for PanicGuard {
+impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.reporter
-                .raise(&format!("the {} thread panicked", self.thread));
+            self.0.fatal(&format!("the {} panicked", self.1));
         }
     }
 }

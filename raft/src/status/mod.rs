@@ -11,9 +11,10 @@ mod lease_entries;
 mod stop;
 mod writing;
 
+pub use self::counters::BACKLOG_MAX;
 pub(crate) use self::{
-    counters::{BACKLOG_MAX, NodeCounters, now_us},
-    faults::FaultReporter,
+    counters::{NodeCounters, now_us},
+    faults::{FaultReporter, PanicGuard},
     full_disk::{FULL_DISK_RETRY, wait_for_space},
     stop::stopped,
     writing::{Wait, WriteTracker},

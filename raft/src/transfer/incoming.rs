@@ -15,7 +15,7 @@ use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, snapshot};
 use tokio::sync::mpsc;
 
 /// The maximum size of a file chunk.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+pub(super) const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The sender is notified each time this much has been received or verified.
 const REPORT_INTERVAL_BYTES: u64 = 1 << 20;

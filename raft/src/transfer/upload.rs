@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 /// The size of a file chunk: small enough not to delay other messages for long, and large enough to
 /// keep the overhead low.
 const CHUNK_BYTES: usize = 256 << 10;
+const _: () = assert!(CHUNK_BYTES <= super::incoming::CHUNK_BYTES_MAX);
 
 /// The error message for a snapshot that was sent completely but must not be installed.
 const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";

@@ -23,7 +23,7 @@
 //!   startup. `salvage`: finds the intact entries of a log that may be damaged.
 //! - `log`: the operations for callers. `writer`: the thread. `batch`, `shared`, `durable`: the
 //!   state that callers and the writer share. `disk_space`: prepares the next segment and handles a
-//!   full disk. `limit`: the size of the log. `admission`: limits the size of appends.
+//!   full disk. `limit`: the size of the log. `append_window`: limits the size of appends.
 //! - `scrubber`: checks the files for corruption while the log is in use.
 //! - `store`: implements openraft's storage traits.
 //!
@@ -32,7 +32,7 @@
 //! every second. A purge also unblocks the log, because the log can reuse a purged segment without
 //! needing new disk space. A failed write or fdatasync stops the log at once and permanently.
 
-mod admission;
+mod append_window;
 mod batch;
 mod contents;
 mod disk_space;
@@ -53,7 +53,7 @@ mod tail;
 mod writer;
 
 pub(crate) use self::{
-    admission::{APPEND_BYTES_MAX, AppendWindow, has_space_for},
+    append_window::{APPEND_BYTES_MAX, AppendWindow, has_space_for},
     scrubber::LogScrubber,
 };
 pub use self::{

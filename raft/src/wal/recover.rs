@@ -152,7 +152,7 @@ fn read_chain(
             crc: end.1,
             begin: last.header.end,
             seed: last.header.crc,
-            synced_to: latest.synced_to,
+            synced_to: latest.synced_to.min(end.0),
             prepared_to: 0,
             opens: latest.opens + 1,
         },

@@ -114,6 +114,10 @@ impl Active {
         bytes: &mut [u8],
         mut each: impl FnMut(u64, u32, u32),
     ) -> io::Result<()> {
+        assert!(
+            self.synced_to <= self.offset,
+            "only written bytes are durable"
+        );
         let mark = Mark {
             offset: self.offset,
             synced_to: self.synced_to,
@@ -131,6 +135,7 @@ impl Active {
             crc = after;
             at += length;
         }
+        assert_eq!(at, bytes.len(), "only whole records are written");
         self.segment.file.write_all_at(bytes, self.offset)?;
         self.offset += bytes.len() as u64;
         self.crc = crc;

@@ -60,6 +60,11 @@ impl Tail {
     /// Adds an entry of `bytes` encoded bytes.
     pub fn append(&mut self, entry: Entry, bytes: usize) -> io::Result<()> {
         self.marks.apply(&Op::Append(entry.log_id))?;
+        assert!(
+            (self.cache.back())
+                .is_none_or(|last| last.entry.log_id.index + 1 == entry.log_id.index),
+            "the cache has no gaps"
+        );
         self.queued += 1;
         self.cache_bytes += bytes;
         self.cache.push_back(Cached {
@@ -144,12 +149,17 @@ impl Tail {
     /// Called when the records up to sequence number `record` are durable. Returns the index after
     /// the last durable entry.
     pub fn synced(&mut self, record: u64) -> u64 {
+        assert!(record <= self.queued, "only queued records are synced");
         while let Some((waits_for, end)) = self.waiting.front().copied()
             && waits_for <= record
         {
             self.durable_end = self.durable_end.max(end);
             self.waiting.pop_front();
         }
+        assert!(
+            self.durable_end <= self.marks.end(),
+            "only entries of the log are durable"
+        );
         self.durable_end
     }
 

@@ -16,7 +16,7 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    status::FULL_DISK_RETRY,
+    status::{FULL_DISK_RETRY, PanicGuard},
     types::{LogId, Observer},
 };
 use parking_lot::Mutex;
@@ -144,6 +144,8 @@ impl Writer {
     /// Runs one iteration of the writer thread. Returns the deadline for the next iteration, if
     /// there is one.
     pub fn round(&mut self) -> Result<Option<Instant>, Ended> {
+        let observer = self.observer.clone();
+        let _guard = PanicGuard(&*observer, "log writer");
         match self.turn() {
             Ok(()) => Ok(self.idle()),
             Err(halt) => {
@@ -194,6 +196,8 @@ impl Writer {
         if !self.take() {
             return true;
         }
+        let observer = self.observer.clone();
+        let _guard = PanicGuard(&*observer, "log writer");
         self.is_inline = true;
         let result = self.process();
         self.is_inline = false;
@@ -323,6 +327,7 @@ impl Writer {
                 Err(error) => return Err(self.fatal("write", sequence, &error)),
             }
         }
+        assert_eq!(positions.len(), ops.len(), "each change has one record");
         let mut inner = self.shared.inner.lock();
         for ((op, _), position) in ops.iter().zip(positions) {
             let applied = inner.index.apply(op, position);
@@ -357,6 +362,13 @@ impl Writer {
 
     /// Switches to the next segment. The active one must be durable.
     pub(super) fn switch(&mut self) -> Result<(), Halt> {
+        let Active {
+            synced_to, offset, ..
+        } = self.active;
+        assert_eq!(
+            synced_to, offset,
+            "a segment is durable before the next begins"
+        );
         failpoint!("walBeforeRotate");
         let next = loop {
             if self.spare.is_none()

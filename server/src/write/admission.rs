@@ -30,6 +30,7 @@ use tonic::Status;
 /// stays below the number of unapplied entries at which raft refuses proposals.
 const WRITES_MIN: u64 = 128 * CALL_COST;
 const WRITES_MAX: u64 = 3072 * CALL_COST;
+const _: () = assert!(WRITES_MAX / CALL_COST < sternpost_raft::BACKLOG_MAX);
 
 /// Admits writes.
 pub struct WriteAdmission {

@@ -21,6 +21,8 @@ pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// From this number of unmerged files on, rewrites are not paced. RocksDB slows writes down at 20.
 const BEHIND_FLUSHED_FILES: u64 = 12;
+// Files whose merge is deferred on purpose don't count as a backlog.
+const _: () = assert!(BEHIND_FLUSHED_FILES > super::rocks::FLUSHED_FILES_MAX);
 
 // Defined in `disk_rate.cc`.
 unsafe extern "C" {

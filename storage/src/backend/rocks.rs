@@ -14,6 +14,8 @@ mod recovery;
 mod scan;
 mod value_cache;
 
+pub(super) use deferral::FLUSHED_FILES_MAX;
+
 use super::{
     Backend, DiskUse, EngineSizes, FlushPace, Prefetch, Read, Reclaim, Scan, WriteBatch,
     compression,

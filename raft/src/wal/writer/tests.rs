@@ -207,3 +207,20 @@ fn damage_to_the_last_entry_of_a_closed_log_is_not_mistaken_for_a_torn_write() {
     let error = opened.err().expect("the damage is detected");
     assert!(error.to_string().contains(&segment::name(1)), "{error}");
 }
+
+#[test]
+fn a_broken_invariant_is_a_fatal_error() {
+    for is_inline in [false, true] {
+        let log = TestLog::new();
+        log.append(1, 10);
+        log.writer().active.synced_to = u64::MAX;
+        let write = std::panic::AssertUnwindSafe(|| match is_inline {
+            true => log.writer().try_write_inline(),
+            false => log.wal.turn(),
+        });
+        assert!(std::panic::catch_unwind(write).is_err());
+        let fatal = log.fatal.0.lock().take();
+        assert_eq!(fatal.as_deref(), Some("the log writer panicked"));
+        log.writer().active.synced_to = 0;
+    }
+}

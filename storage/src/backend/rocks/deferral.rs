@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 /// A lookup searches every flushed file that has tombstones. So from this number of flushed files on,
 /// RocksDB compacts until the next flush.
-pub(super) const FLUSHED_FILES_MAX: u64 = 6;
+pub(in crate::backend) const FLUSHED_FILES_MAX: u64 = 6;
 
 impl Database {
     /// Implements [`crate::backend::Backend::defer_rewrites`].

@@ -23,6 +23,10 @@ const WINDOW_BYTES: u32 = SEGMENT_BYTES as u32 / 16 * 15;
 /// An upper bound on what the log stores with each command.
 const RECORD_OVERHEAD: usize = 128;
 
+// The largest append fits into the window, and the window into a segment.
+const _: () = assert!(APPEND_BYTES_MAX <= WINDOW_BYTES as usize);
+const _: () = assert!(WINDOW_BYTES as usize <= FITTING_BYTES_MAX);
+
 /// Limits the uncommitted entries of a leader. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct AppendWindow(Arc<Semaphore>);
