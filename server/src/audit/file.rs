@@ -1,25 +1,22 @@
-//! The audit log's file. This module appends to the file and rotates it. It also counts the lines
-//! that are dropped while the disk is full or slow.
+//! The audit log's file. This module numbers the rotated files, and counts the lines that are
+//! dropped while the disk is full or slow.
 
 use serde_json::json;
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     time::SystemTime,
 };
-use sternpost_process::logging::timestamp;
+use sternpost_process::logging::{RotatingFile, timestamp};
 
 /// How many rotated files are kept. The file with the suffix `.1` is the newest.
 const KEPT_FILES: u32 = 9;
 
-/// The current file and its path.
+/// The current file.
 pub(super) struct LogFile {
-    path: PathBuf,
-    bytes_max: u64,
-    file: File,
-    bytes: u64,
+    file: RotatingFile,
     /// The number of dropped lines whose loss isn't reported in the audit log yet.
     pub(super) lost: u64,
     /// The last write failed, so the file may end in an incomplete line.
@@ -30,20 +27,11 @@ pub(super) struct LogFile {
 
 impl LogFile {
     pub(super) fn open(path: PathBuf, bytes_max: u64) -> io::Result<Self> {
-        let file = append(&path)?;
-        let bytes = file.metadata()?.len();
-        let mut last = [b'\n'];
-        if bytes > 0 {
-            // A file that may only be written counts as complete.
-            let _ = File::open(&path).and_then(|it| it.read_exact_at(&mut last, bytes - 1));
-        }
+        let file = RotatingFile::open(path, bytes_max)?;
         Ok(Self {
-            path,
-            bytes_max,
+            is_torn: is_torn(&file.path),
             file,
-            bytes,
             lost: 0,
-            is_torn: last != [b'\n'],
             is_gone: false,
         })
     }
@@ -59,8 +47,8 @@ impl LogFile {
         }
         self.lost += unqueued;
         self.reopen_if_gone();
-        if self.bytes > 0 && self.bytes + lines.len() as u64 > self.bytes_max {
-            self.rotate(append);
+        if self.file.is_full_for(lines.len()) {
+            self.rotate();
         }
         let mut text = String::new();
         if self.is_torn {
@@ -76,12 +64,11 @@ impl LogFile {
                 if self.is_torn {
                     tracing::info!(lost = self.lost, "audit log: writing again after an error");
                 }
-                self.bytes += text.len() as u64;
                 (self.lost, self.is_torn) = (0, false);
             }
             Err(error) => {
                 if !self.is_torn || self.lost == 0 {
-                    let path = self.path.display();
+                    let path = self.file.path.display();
                     tracing::error!(
                         "audit log: cannot write {path}: {error}; calls continue, but their lines \
                          are dropped"
@@ -95,66 +82,49 @@ impl LogFile {
 
     /// Starts a new file if the old one was deleted or moved, for example by logrotate.
     fn reopen_if_gone(&mut self) {
-        let id = |file: io::Result<fs::Metadata>| file.ok().map(|it| (it.dev(), it.ino()));
-        if id(fs::metadata(&self.path)) == id(self.file.metadata()) {
-            return;
-        }
-        match Self::open(self.path.clone(), self.bytes_max) {
-            Ok(new) => {
-                *self = Self {
-                    lost: self.lost,
-                    ..new
-                }
-            }
+        match self.file.reopen_if_gone() {
+            Ok(true) => (self.is_torn, self.is_gone) = (is_torn(&self.file.path), false),
             Err(error) if !std::mem::replace(&mut self.is_gone, true) => {
-                let path = self.path.display();
+                let path = self.file.path.display();
                 tracing::error!(
                     "audit log: {path} is gone, and can't be created again: {error}; lines go to the old file"
                 );
             }
-            Err(_) => {}
+            Ok(false) | Err(_) => {}
         }
     }
 
-    /// Gives the full file the suffix `.1` and opens a new file with `open`. If either step fails,
-    /// the old file stays in use under its original name.
-    fn rotate(&mut self, open: impl Fn(&Path) -> io::Result<File>) {
-        // Only up to the first gap, or repeated failures would push out all old files.
-        let gap = (1..KEPT_FILES).find(|number| !rotated_path(&self.path, *number).exists());
-        for number in (1..gap.unwrap_or(KEPT_FILES)).rev() {
-            // If the directory allows no renaming, the next step reports that.
-            let _ = fs::rename(
-                rotated_path(&self.path, number),
-                rotated_path(&self.path, number + 1),
-            );
-        }
-        let previous = rotated_path(&self.path, 1);
-        let opened = fs::rename(&self.path, &previous).and_then(|()| {
-            open(&self.path).inspect_err(|_| {
-                // Undo the rename, or the next rotation would find no file to rename. Only the
-                // error from `open` is logged.
-                let _ = fs::rename(&previous, &self.path);
-            })
-        });
-        match opened {
-            Ok(file) => (self.file, self.bytes, self.is_torn) = (file, 0, false),
+    fn rotate(&mut self) {
+        match self.file.rotate(&free_newest_name(&self.file.path)) {
+            Ok(()) => self.is_torn = false,
             Err(error) => {
-                let path = self.path.display();
+                let path = self.file.path.display();
                 tracing::error!(
                     "audit log: cannot rotate {path}: {error}; the file exceeds its size limit"
                 );
-                // Retry after another `bytes_max` bytes, not on every line.
-                self.bytes = 0;
             }
         }
     }
 }
 
-/// Opens the file for appending. A new file gets mode 0600, because the log shows who accesses
-/// which keys.
-fn append(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.create(true).append(true).mode(0o600).open(path)
+/// Whether the file ends in an incomplete line. A file that may only be written counts as complete.
+fn is_torn(path: &Path) -> bool {
+    let mut last = [b'\n'];
+    if let Ok(bytes @ 1..) = fs::metadata(path).map(|it| it.len()) {
+        let _ = File::open(path).and_then(|it| it.read_exact_at(&mut last, bytes - 1));
+    }
+    last != [b'\n']
+}
+
+/// Raises the numbers of the rotated files, and returns the path with the suffix `.1`.
+fn free_newest_name(path: &Path) -> PathBuf {
+    // Only up to the first gap, or repeated failures would push out all old files.
+    let gap = (1..KEPT_FILES).find(|number| !rotated_path(path, *number).exists());
+    for number in (1..gap.unwrap_or(KEPT_FILES)).rev() {
+        // If the directory allows no renaming, the rotation reports that.
+        let _ = fs::rename(rotated_path(path, number), rotated_path(path, number + 1));
+    }
+    rotated_path(path, 1)
 }
 
 fn rotated_path(path: &Path, number: u32) -> PathBuf {
@@ -175,7 +145,7 @@ mod tests {
         fs::write(rotated_path(&path, 1), "old").unwrap();
         let mut log = LogFile::open(path.clone(), 100).unwrap();
         for _ in 0..KEPT_FILES {
-            log.rotate(|_| Err(io::ErrorKind::ResourceBusy.into()));
+            free_newest_name(&path);
         }
         log.write("line\n", 1, 0);
         assert_eq!(fs::read_to_string(&path).unwrap(), "torn\nline\n");
@@ -190,22 +160,5 @@ mod tests {
         fs::remove_file(&path).unwrap();
         log.write("line\n", 1, 0);
         assert_eq!(fs::read_to_string(&path).unwrap(), "line\n");
-    }
-
-    #[test]
-    fn a_rotation_without_a_free_descriptor_loses_nothing() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("audit.log");
-        let mut log = LogFile::open(path.clone(), 10).unwrap();
-        log.write("first\n", 1, 0);
-        log.rotate(|_| Err(io::ErrorKind::ResourceBusy.into()));
-        log.write("second\n", 1, 0);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "first\nsecond\n");
-        log.write("the third line\n", 1, 0);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "the third line\n");
-        assert_eq!(
-            fs::read_to_string(rotated_path(&path, 1)).unwrap(),
-            "first\nsecond\n"
-        );
     }
 }

@@ -17,6 +17,7 @@ pub mod notify;
 mod recent;
 mod redact;
 mod rotate;
+mod rotating_file;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use journal::Journal;
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 pub use recent::recent_lines;
 pub use redact::{arguments, redact_address, redact_text};
 use rotate::Rotated;
+pub use rotating_file::RotatingFile;
 use serde_json::Value;
 use std::{
     fmt::{self, Write as _},

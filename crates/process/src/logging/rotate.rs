@@ -1,9 +1,10 @@
-//! Log rotation: a log file that is renamed when it reaches its maximum size.
+//! The names of the server's rotated log files, and their cleanup.
 //!
 //! Names are the same as in etcd: `etcd.log` becomes `etcd-2026-01-31T12-00-00.000.log`. A separate
 //! thread compresses rotated files and deletes those that exceed the age or count limit, so logging
 //! only waits for the rename.
 
+use super::RotatingFile;
 use chrono::{DateTime, Local, Utc};
 use flate2::{Compression, write::GzEncoder};
 use std::{
@@ -24,8 +25,7 @@ const GZIP_EXTENSION: &str = "gz";
 pub struct Rotated {
     paths: LogFilePaths,
     rules: Rotation,
-    file: File,
-    bytes: u64,
+    file: RotatingFile,
     /// Wakes the cleanup thread. Each cleanup checks all files, so one pending signal is enough.
     clean_up: SyncSender<()>,
 }
@@ -35,7 +35,7 @@ impl Rotated {
     pub fn open(path: &Path, rules: Rotation) -> io::Result<Self> {
         let paths = LogFilePaths::new(path)?;
         fs::create_dir_all(&paths.dir)?;
-        let file = append(path)?;
+        let file = RotatingFile::open(path.to_owned(), rules.bytes_max)?;
         let (clean_up, asked) = sync_channel(1);
         let cleanup_paths = paths.clone();
         thread::Builder::new()
@@ -48,37 +48,23 @@ impl Rotated {
             })?;
         let _ = clean_up.try_send(());
         Ok(Self {
-            bytes: file.metadata()?.len(),
             paths,
             rules,
             file,
             clean_up,
         })
     }
-
-    /// Rotates the file. If no new file can be created, the old one stays in use.
-    fn rotate(&mut self) {
-        let rotated_path = self
-            .paths
-            .rotated_path(SystemTime::now(), self.rules.local_time);
-        let begun =
-            fs::rename(&self.paths.path, rotated_path).and_then(|()| append(&self.paths.path));
-        if let Ok(file) = begun {
-            self.file = file;
-        }
-        self.bytes = 0;
-        let _ = self.clean_up.try_send(());
-    }
 }
 
 impl Write for Rotated {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.bytes > 0 && self.bytes + line.len() as u64 > self.rules.bytes_max {
-            self.rotate();
+        if self.file.is_full_for(line.len()) {
+            let (now, is_local) = (SystemTime::now(), self.rules.local_time);
+            // The log can't report its own errors. The old file stays in use.
+            let _ = self.file.rotate(&self.paths.rotated_path(now, is_local));
+            let _ = self.clean_up.try_send(());
         }
-        let written = self.file.write(line)?;
-        self.bytes += written as u64;
-        Ok(written)
+        self.file.write(line)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -86,15 +72,9 @@ impl Write for Rotated {
     }
 }
 
-fn append(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.create(true).append(true).mode(0o600).open(path)
-}
-
-/// The paths of the log file and of its rotated files.
+/// The paths of the rotated files.
 #[derive(Clone, Debug)]
 struct LogFilePaths {
-    path: PathBuf,
     dir: PathBuf,
     /// The part of a rotated file's name before the timestamp. `extension` is the part after the
     /// timestamp.
@@ -109,7 +89,6 @@ impl LogFilePaths {
         let extension = text(path.extension());
         let dir = path.parent().filter(|dir| *dir != Path::new(""));
         Ok(Self {
-            path: path.to_owned(),
             dir: dir.unwrap_or(Path::new(".")).to_owned(),
             stem: stem + "-",
             extension: extension.map_or_else(String::new, |extension| format!(".{extension}")),
