@@ -21,6 +21,7 @@ mod member;
 mod memory;
 mod peer;
 mod read;
+mod reference;
 mod rpc;
 mod serve;
 mod services;
@@ -43,6 +44,7 @@ fn main() {
     let program = arguments.next().unwrap_or_default();
     let arguments: Vec<OsString> = arguments.collect();
     let code = match cli::role(&program, arguments.first().map(OsString::as_os_str)) {
+        cli::Role::Server if arguments == ["print-reference"] => return reference::print(),
         cli::Role::Server => {
             let text = |argument: &OsString| argument.to_string_lossy().into_owned();
             let arguments: Vec<String> = arguments.iter().map(text).collect();

@@ -11,7 +11,7 @@ fn the_generated_pages_are_current() {
     assert_eq!(output.code, 0, "{}{}", output.answer, output.errors);
 }
 
-/// The generator reads the sources, so it could miss a metric, or misread its type or labels.
+/// `print-reference` builds its own registry, so it could miss a metric that a member adds.
 #[test]
 fn the_page_of_metrics_agrees_with_a_member() {
     let member = super::server("--metrics=extensive --sternpost-usage").start();

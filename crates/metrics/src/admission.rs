@@ -8,12 +8,15 @@ use std::sync::LazyLock;
 
 /// Declares the events, each with its labels `outcome` and `reason`.
 macro_rules! events {
-    ($($(#[$doc:meta])* $name:ident = $outcome:literal, $reason:literal;)+) => {
+    ($(#[doc = $doc:literal] $name:ident = $outcome:literal, $reason:literal;)+) => {
         /// Something that admission control does to a request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum AdmissionEvent { $($(#[$doc])* $name),+ }
+        pub enum AdmissionEvent { $(#[doc = $doc] $name),+ }
 
-        const LABELS: &[[&str; 2]] = &[$([$outcome, $reason]),+];
+        impl AdmissionEvent {
+            /// The outcome, the reason and the meaning of each event.
+            pub const ALL: &[[&str; 3]] = &[$([$outcome, $reason, $doc.trim_ascii()]),+];
+        }
     };
 }
 
@@ -50,7 +53,9 @@ static FAMILY: LazyLock<(IntCounterVec, Vec<IntCounter>)> = LazyLock::new(|| {
     let help = "Requests that had to wait, were refused, or exceeded a rule that only warns.";
     let options = Opts::new("sternpost_admission_total", help);
     let family = IntCounterVec::new(options, &["outcome", "reason"]).expect("the names are valid");
-    let series = LABELS.iter().map(|it| family.with_label_values(it));
+    let series = AdmissionEvent::ALL
+        .iter()
+        .map(|it| family.with_label_values(&it[..2]));
     (family.clone(), series.collect())
 });
 

@@ -1,10 +1,47 @@
 //! Creates and registers metrics. Each metric name is registered only once, so a failed
 //! registration is a bug, and causes a panic at startup.
 
+use parking_lot::Mutex;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Registry, core::Collector, exponential_buckets,
+    core::Collector, exponential_buckets,
 };
+
+/// The registered metrics.
+#[derive(Default)]
+pub struct Registry {
+    /// Gathers the metrics that have a series.
+    pub scraped: prometheus::Registry,
+    all: Mutex<Vec<Box<dyn Collector>>>,
+}
+
+impl Registry {
+    /// The name, type, labels and help text of each metric, even if it has no series yet.
+    pub fn describe_all(&self) -> Vec<[String; 4]> {
+        let mut rows = Vec::new();
+        for collector in self.all.lock().iter() {
+            for family in collector.collect() {
+                let mut labels = Vec::new();
+                for it in collector
+                    .desc()
+                    .into_iter()
+                    .filter(|it| it.fq_name == family.name())
+                {
+                    labels.extend(it.const_label_pairs.iter().map(|pair| pair.name()));
+                    labels.extend(it.variable_labels.iter().map(String::as_str));
+                }
+                let kind = format!("{:?}", family.get_field_type()).to_lowercase();
+                rows.push([
+                    family.name().into(),
+                    kind,
+                    labels.join(" "),
+                    family.help().into(),
+                ]);
+            }
+        }
+        rows
+    }
+}
 
 /// Creates metrics in a registry.
 pub struct Builder<'a>(pub &'a Registry);
@@ -16,7 +53,9 @@ impl Builder<'_> {
 
     /// Registers a custom collector.
     pub fn collector<C: Collector + Clone + 'static>(&self, family: C) -> C {
+        self.0.all.lock().push(Box::new(family.clone()));
         self.0
+            .scraped
             .register(Box::new(family.clone()))
             .expect("a family is registered once");
         family

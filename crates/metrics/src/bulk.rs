@@ -130,16 +130,17 @@ impl Builder<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prometheus::{Registry, TextEncoder};
+    use crate::build::Registry;
+    use prometheus::TextEncoder;
 
     #[test]
     fn a_scrape_equals_that_of_single_observations() {
-        let (bulk_registry, single_registry) = (Registry::new(), Registry::new());
+        let (bulk_registry, single_registry) = (Registry::default(), Registry::default());
         let buckets = Buckets::Doubling(0.25, 3);
         let bulk = Builder(&bulk_registry).bulk_histogram("took", "Time.", buckets);
         let single = Builder(&single_registry).histogram("took", "Time.", buckets);
         let text = |registry: &Registry| {
-            let encoded = TextEncoder::new().encode_to_string(&registry.gather());
+            let encoded = TextEncoder::new().encode_to_string(&registry.scraped.gather());
             encoded.unwrap()
         };
         for (seconds, count) in [(1.0, 0), (0.0, 2), (0.25, 3), (0.75, 1), (8.0, 5)] {

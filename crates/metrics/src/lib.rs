@@ -31,9 +31,9 @@ pub use server::Server;
 pub use traffic::{Bytes as PeerBytes, RemoteEnd, Traffic};
 
 use applied::ApplyDurations;
-use build::Builder;
+use build::{Builder, Registry};
 use parking_lot::Mutex;
-use prometheus::{IntCounterVec, IntGauge, Registry, TextEncoder, core::Collector};
+use prometheus::{IntCounterVec, IntGauge, TextEncoder, core::Collector};
 use std::{ops::Deref, sync::Arc, time::Duration};
 use sternpost_config::MetricsLevel;
 use sternpost_storage::{Applied, Entry};
@@ -101,7 +101,7 @@ impl Default for Metrics {
 impl Metrics {
     /// Creates and registers all metrics.
     pub fn new(level: MetricsLevel) -> Self {
-        let registry = Registry::new();
+        let registry = Registry::default();
         let add = Builder(&registry);
         data::register_unsupported(&add);
         add.collector(admission::family());
@@ -143,6 +143,11 @@ impl Metrics {
         Builder(&self.registry).collector(metric.clone());
     }
 
+    /// The name, type, labels and help text of each registered metric.
+    pub fn describe_all(&self) -> Vec<[String; 4]> {
+        self.registry.describe_all()
+    }
+
     /// Renders all metrics in text format. It first calls `mirror`, which copies the node's state
     /// into gauges. Concurrent scrapes wait for their turn.
     pub fn text(&self, mirror: impl FnOnce()) -> String {
@@ -150,7 +155,7 @@ impl Metrics {
         let _guard = self.scraping.lock();
         mirror();
         self.process.read();
-        let text = TextEncoder.encode_to_string(&self.registry.gather());
+        let text = TextEncoder.encode_to_string(&self.registry.scraped.gather());
         self.scrapes_in_flight.dec();
         self.scrapes.with_label_values(&["200"]).inc();
         text.expect("gathered families have a name and samples")
@@ -167,6 +172,7 @@ mod tests {
         let has = |name: &str| {
             metrics
                 .registry
+                .scraped
                 .gather()
                 .iter()
                 .any(|family| family.name() == name)
@@ -186,7 +192,7 @@ mod tests {
         for name in include_str!("../testdata/metrics-0.1.txt").lines() {
             let other = IntGauge::new(name, "A second metric with this name.").unwrap();
             // Registering a duplicate name fails, so an error proves that the metric exists.
-            let added = metrics.registry.register(Box::new(other));
+            let added = metrics.registry.scraped.register(Box::new(other));
             assert!(added.is_err(), "{name}");
         }
     }

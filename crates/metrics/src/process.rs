@@ -7,11 +7,12 @@ use prometheus::{
     process_collector::ProcessCollector,
     proto::{Counter, MetricFamily},
 };
-use std::{fs, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 /// Wraps the `prometheus` crate's process collector to report a more precise CPU time. The crate
 /// reports whole seconds, which dashboards show as steps.
-struct Usage(ProcessCollector);
+#[derive(Clone)]
+struct Usage(Arc<ProcessCollector>);
 
 impl Collector for Usage {
     fn desc(&self) -> Vec<&Desc> {
@@ -49,9 +50,7 @@ pub struct Process {
 
 impl Process {
     pub(super) fn new(add: &Builder<'_>) -> Self {
-        add.0
-            .register(Box::new(Usage(ProcessCollector::for_self())))
-            .expect("the process is registered once");
+        add.collector(Usage(ProcessCollector::for_self().into()));
         Self {
             received: add.counter(
                 "process_network_receive_bytes_total",
@@ -123,7 +122,7 @@ mod tests {
     #[test]
     fn cpu_time_has_subsecond_resolution() {
         let cpu_secs = || {
-            let families = Usage(ProcessCollector::for_self()).collect();
+            let families = Usage(ProcessCollector::for_self().into()).collect();
             let mut cpu = families
                 .iter()
                 .filter(|family| family.name().contains("cpu"));

@@ -125,11 +125,11 @@ impl Builder<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prometheus::Registry;
+    use crate::build::Registry;
 
     #[test]
     fn versions_beyond_the_limit_share_a_series() {
-        let registry = Registry::new();
+        let registry = Registry::default();
         let clients = Builder(&registry).clients("clients_total", "Clients.");
         for version in 0..2 * VERSIONS_MAX {
             clients.count(false, Some(&version.to_string()));

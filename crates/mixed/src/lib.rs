@@ -29,6 +29,7 @@ mod running;
 pub use codec::fuzz::fuzz_etcd_messages;
 pub use comparison::{Agreement, Comparison};
 pub use inbound::{Host, PromoteError};
+pub use metrics::Metrics;
 pub use network::Network;
 pub use outbound::{EtcdMember, ask_for_members, wait_until_added};
 pub use running::Mixed;

@@ -32,11 +32,16 @@ impl ExpiryGauges {
             Side::Clients => "client",
             Side::Members => "peer",
         };
-        let gauges = GAUGES.map(|(name, help)| {
+        let gauges = Self::gauges(side);
+        Self { reloader, gauges }
+    }
+
+    /// The gauges without values, for one value of the label `side`.
+    pub fn gauges(side: &str) -> [IntGauge; 2] {
+        GAUGES.map(|(name, help)| {
             let gauge = IntGauge::with_opts(Opts::new(name, help).const_label("side", side));
             gauge.expect("its name and label are well-formed")
-        });
-        Self { reloader, gauges }
+        })
     }
 
     /// The expiry times of the certificate and of its CA.

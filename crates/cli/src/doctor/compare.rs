@@ -2,7 +2,7 @@
 
 use super::diagnosis::{CheckedMember, Diagnosis};
 use std::collections::BTreeSet;
-use sternpost_inspect::doctor::{CLUSTER, critical, version_mismatch, warning};
+use sternpost_inspect::doctor::{CLUSTER, Check, version_mismatch};
 use sternpost_proto::sternpostpb::Finding;
 
 /// Adds the members' findings to the diagnosis, skipping those that another member has reported.
@@ -55,12 +55,7 @@ fn is_refuted(diagnosis: &Diagnosis, reporter: &CheckedMember, finding: &Finding
 fn differences(members: &[CheckedMember]) -> Vec<Finding> {
     let reports = members.iter().map(|it| &it.report);
     if differ(reports.map(|it| it.cluster_id).filter(|id| *id != 0)) {
-        return vec![critical(
-            "different-clusters",
-            CLUSTER,
-            "The endpoints belong to different clusters, so clients that use all of them see different data.",
-            "Correct the endpoints, or stop the member that bootstrapped a second cluster.",
-        )];
+        return vec![Check::DifferentClusters.at(CLUSTER, "The endpoints belong to different clusters, so clients that use all of them see different data.")];
     }
     let mut found = Vec::new();
     let has_quota = |it: &&CheckedMember| it.incomplete.is_none() || !it.report.metrics.is_empty();
@@ -70,12 +65,7 @@ fn differences(members: &[CheckedMember]) -> Vec<Finding> {
             .filter(has_quota)
             .map(|it| it.report.quota_bytes),
     ) {
-        found.push(warning(
-            "different-quotas",
-            CLUSTER,
-            "The members have different quotas, and all writes stop when the smallest one is reached.",
-            "Set the same --quota-backend-bytes on all members.",
-        ));
+        found.push(Check::DifferentQuotas.at(CLUSTER, "The members have different quotas, and all writes stop when the smallest one is reached."));
     }
     if differ(members.iter().filter_map(|it| it.etcd_version.as_ref())) {
         found.push(version_mismatch());

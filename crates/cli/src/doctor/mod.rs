@@ -20,7 +20,8 @@ use std::{
     io::{self, Write},
     path::{Path, PathBuf},
 };
-use sternpost_inspect::doctor::{critical, disk_space};
+use sternpost_inspect::doctor::{Check, disk_space};
+use sternpost_proto::sternpostpb::Finding;
 use sternpost_raft::OpenError;
 use sternpost_storage::layout::Marker;
 use survey::Survey;
@@ -125,19 +126,21 @@ impl Doctor {
         let mut findings = Vec::from_iter(
             disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.inventory.wal)),
         );
+        let advised = |finding| Finding {
+            advice: check::ADVICE.to_owned(),
+            ..finding
+        };
         for (error, cause) in stopped.data().damage.iter().zip(stopped.damage()) {
             if let OpenError::LogNotFound(_) = error {
                 anyhow::bail!(cause);
             }
-            findings.push(critical("damaged-data", &name, &cause, check::ADVICE));
+            findings.push(advised(Check::DamagedDirectory.at(&name, &cause)));
         }
         if stopped.inventory.is_marked(Marker::OlderCopy) {
-            findings.push(critical(
-                "older-copy",
+            findings.push(advised(Check::OlderCopy.at(
                 &name,
                 "The data is a stale copy: it lacks writes that the member had acknowledged.",
-                check::ADVICE,
-            ));
+            )));
         }
         Ok(Diagnosis {
             checked: vec![name],

@@ -13,10 +13,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use sternpost_inspect::{
-    doctor::{critical, warning},
-    escape,
-};
+use sternpost_inspect::{doctor::Check, escape};
 use sternpost_proto::sternpostpb::{MemberState, ReportRequest};
 
 /// A diagnosis in progress.
@@ -78,11 +75,9 @@ impl<'a> Survey<'a> {
             };
             let name = self.diagnosis.name(member.id);
             if member.is_reachable {
-                self.diagnosis.findings.push(warning(
-                    "member-not-checked",
+                self.diagnosis.findings.push(Check::MemberNotChecked.at(
                     &name,
                     &format!("The member answers its peers, but could not be checked: {why}."),
-                    "Add a URL that reaches it to --endpoints, or correct its --advertise-client-urls.",
                 ));
             } else if let Some((url, Err(error))) =
                 answer.filter(|it| !self.cluster.urls.contains(it.0))
@@ -122,11 +117,9 @@ impl<'a> Survey<'a> {
         for member in &diagnosis.members {
             if let Some(why) = &member.incomplete {
                 let name = diagnosis.name(member.report.member_id);
-                diagnosis.findings.push(warning(
-                    "member-not-checked",
+                diagnosis.findings.push(Check::MemberPartlyChecked.at(
                     &name,
                     &format!("The check of {} is incomplete: {why}.", member.url),
-                    "Read the member's log and check its free disk space, or remove this cause and run the doctor again.",
                 ));
                 diagnosis.not_checked.push((name, why.clone()));
             }
@@ -252,10 +245,7 @@ fn complete(known: &mut CheckedMember, mut other: CheckedMember) {
 }
 
 fn report_endpoint(diagnosis: &mut Diagnosis, url: &str, error: &RemoteError) {
-    diagnosis.findings.push(critical(
-        "endpoint-unreachable",
-        url,
-        &format!("The request failed: {error}."),
-        "Check that the member is running, and that clients can reach it at this URL.",
-    ));
+    diagnosis
+        .findings
+        .push(Check::EndpointUnreachable.at(url, &format!("The request failed: {error}.")));
 }

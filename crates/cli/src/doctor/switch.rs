@@ -13,7 +13,7 @@ use sternpost_config::{
     version::{etcd_upgrade_for, major_minor, patch},
 };
 use sternpost_inspect::{
-    doctor::{CLUSTER, critical, warning},
+    doctor::{CLUSTER, Check},
     escape,
 };
 use sternpost_process::logging::redact_text;
@@ -47,14 +47,12 @@ pub async fn check(cluster: &RemoteCluster, diagnosis: &mut Diagnosis) {
             Ok(notes) => diagnosis
                 .notes
                 .extend(notes.iter().map(|note| format!("{name}: {}.", shown(note)))),
-            Err(why) => diagnosis.findings.push(critical(
-                "switch-flags",
+            Err(why) => diagnosis.findings.push(Check::SwitchFlags.at(
                 &name,
                 &format!(
                     "Sternpost refuses the member's command line: {}.",
                     shown(&why)
                 ),
-                "Remove or correct the flag.",
             )),
         }
     }
@@ -86,11 +84,9 @@ fn shown(text: &str) -> String {
 fn version(name: &str, member: &CheckedMember) -> Option<Finding> {
     let version = member.etcd_version.as_ref()?;
     (!VERSIONS.iter().any(|it| version.starts_with(it))).then(|| {
-        critical(
-            "switch-version",
+        Check::SwitchVersion.at(
             name,
             &format!("The member runs etcd {version}, and Sternpost reads the data of 3.4 to 3.7."),
-            "Bring etcd to one of these versions first.",
         )
     })
 }
@@ -98,14 +94,9 @@ fn version(name: &str, member: &CheckedMember) -> Option<Finding> {
 fn patch_release(name: &str, member: &CheckedMember) -> Option<Finding> {
     let version = member.etcd_version.as_ref()?;
     let upgrade = etcd_upgrade_for(version)?;
-    Some(warning(
-        "switch-patch-release",
-        name,
-        &format!(
+    Some(Check::SwitchPatchRelease.with_value(name, &format!(
             "The member runs etcd {version}, which applies some requests differently. A Sternpost member in its cluster stops after such a request."
-        ),
-        &format!("Upgrade etcd to {upgrade} or later before you switch one member at a time."),
-    ))
+        ), &upgrade))
 }
 
 /// The version of a member that lacks a security patch.
@@ -121,29 +112,22 @@ fn unpatched<'a>(members: &'a [CheckedMember], patched: &[(u64, u64)]) -> Option
 /// The calls that these members serve despite authentication, and that Sternpost refuses.
 fn stricter_checks(members: &[CheckedMember]) -> Vec<Finding> {
     let tokens = unpatched(members, &TOKEN_CHECKS).map(|version| {
-        warning(
-            "switch-tokens",
-            CLUSTER,
-            &format!(
+        Check::SwitchTokens.at(CLUSTER, &format!(
                 "etcd {version} serves some calls without a valid token. Sternpost needs one for \
                  MemberList, Status, Alarm, LeaseKeepAlive and the other lease calls, and the role \
                  root for Compact, MoveLeader and changing alarms. Patroni before 4.1.1 then makes \
                  PostgreSQL read-only, and an etcdctl as old as this etcd fails in `endpoint health \
                  --cluster`, even with --user."
-            ),
-            "Before the switch, upgrade Patroni to 4.1.1 or later, and give a user to the probes and jobs that make these calls.",
-        )
+            ))
     });
     let keys = unpatched(members, &KEY_CHECKS).map(|version| {
-        warning(
-            "switch-permissions",
+        Check::SwitchPermissions.at(
             CLUSTER,
             &format!(
                 "etcd {version} lacks some of the permission checks that Sternpost makes: of \
                  watches from a key on, of nested transactions, of prev_kv and leases in a \
                  transaction's puts, and of the keys of leases."
             ),
-            "Before the switch, make sure that each client's roles cover all keys that it uses.",
         )
     });
     tokens.into_iter().chain(keys).collect()
@@ -178,11 +162,9 @@ async fn v2_keys(name: &str, endpoint: &Endpoint<'_>) -> Option<Finding> {
         .await?
         .contains("\"nodes\"")
         .then(|| {
-            critical(
-                "switch-v2-keys",
+            Check::SwitchV2Keys.at(
                 name,
                 "The member holds keys of the v2 API, which Sternpost doesn't have.",
-                "Move their clients to the v3 API, and delete the keys.",
             )
         })
 }
@@ -227,11 +209,9 @@ async fn hashes(cluster: &RemoteCluster, members: &[CheckedMember]) -> Option<Fi
     });
     let revision = voters.clone().map(|it| it.report.revision).min()?;
     let unknown = |why: String| {
-        Some(critical(
-            "switch-hashes",
+        Some(Check::SwitchHashesUnknown.at(
             CLUSTER,
             &format!("The members' data could not be compared: {why}."),
-            "Run the doctor again.",
         ))
     };
     let mut hashes = Vec::new();
@@ -256,11 +236,9 @@ async fn hashes(cluster: &RemoteCluster, members: &[CheckedMember]) -> Option<Fi
         return unknown("a compaction ran meanwhile".to_owned());
     }
     differ(hashes.iter().map(|it| it.hash)).then(|| {
-        critical(
-            "switch-hashes",
+        Check::SwitchHashes.at(
             CLUSTER,
             &format!("The members hold different data at revision {revision}."),
-            "Find the member whose hash differs with `etcdctl endpoint hashkv --cluster`, and replace it.",
         )
     })
 }

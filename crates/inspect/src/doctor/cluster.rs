@@ -1,55 +1,46 @@
 //! Checks of leadership, the member list and the other members.
 
-use super::{CLUSTER, Facts, RECENT_MINUTES, critical, warning};
+use super::{CLUSTER, Check, Facts, RECENT_MINUTES};
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{Finding, MemberState};
 
 /// Clock skew above this limit is reported. etcd uses the same limit for its clock drift warning.
-const SKEW_MILLIS_MAX: u64 = 1000;
-const LAG_MAX: u64 = 1000;
+pub const SKEW_MILLIS_MAX: u64 = 1000;
+pub const LAG_MAX: u64 = 1000;
 /// More elections per hour than this are reported. The limit is high enough that a rolling update
 /// doesn't exceed it.
-const ELECTIONS_PER_HOUR_MAX: u64 = 6;
+pub const ELECTIONS_PER_HOUR_MAX: u64 = 6;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     let (before, now, name) = (&facts.before.report, &facts.now.report, facts.name);
     let mut found = Vec::new();
     if before.leader == 0 && now.leader == 0 {
-        found.push(critical("no-leader", name, "There is no leader, so writes and linearizable reads fail.", "Start the missing members, or repair the network between them. If a majority have lost their data, recover the cluster or restore a backup."));
+        found.push(Check::NoLeader.at(
+            name,
+            "There is no leader, so writes and linearizable reads fail.",
+        ));
     }
     let voters = now.members.iter().filter(|it| !it.is_learner).count();
     if voters > 0 && voters.is_multiple_of(2) {
-        found.push(warning(
-            "even-members",
-            CLUSTER,
-            &format!("The number of voters is even ({voters}): one fewer would tolerate as many failures."),
-            "Add or remove a member.",
-        ));
+        found.push(Check::EvenMembers.at(CLUSTER, &format!("The number of voters is even ({voters}): one fewer would tolerate as many failures.")));
     }
     found.extend(elections(facts));
     if facts.stored.is_downgrading {
-        found.push(warning(
-            "downgrade",
-            CLUSTER,
-            "A downgrade is enabled.",
-            "Complete it, or run `etcdctl downgrade cancel`.",
-        ));
+        found.push(Check::Downgrade.at(CLUSTER, "A downgrade is enabled."));
     }
     found.extend(peers(facts));
     if facts.now.metrics.sum("sternpost_membership_conflicts") > 0. {
-        found.push(critical("two-clusters", name, "Processes at the --sternpost-join addresses have the data of another cluster.", "The member's log names them. Save a snapshot of each cluster, then empty the volumes of the one to give up."));
+        found.push(Check::TwoClusters.at(
+            name,
+            "Processes at the --sternpost-join addresses have the data of another cluster.",
+        ));
     }
     found
 }
 
 /// The finding for members with different versions.
 pub fn version_mismatch() -> Finding {
-    warning(
-        "version-mismatch",
-        CLUSTER,
-        "The members run different versions.",
-        "Complete the rolling upgrade.",
-    )
+    Check::VersionMismatch.at(CLUSTER, "The members run different versions.")
 }
 
 fn elections(facts: &Facts<'_>) -> Option<Finding> {
@@ -70,11 +61,9 @@ fn elections(facts: &Facts<'_>) -> Option<Finding> {
         .saturating_sub(since.uptime_millis)
         .div_ceil(60_000);
     (count > ELECTIONS_PER_HOUR_MAX && !has_settled).then(|| {
-        warning(
-            "leader-changes",
+        Check::LeaderChanges.at(
             CLUSTER,
             &format!("The leader has changed {count} times in {minutes} minutes."),
-            "Look for slow disks, packet loss and CPU limits, or raise --election-timeout.",
         )
     })
 }
@@ -120,53 +109,43 @@ fn mixed_mode(members: &[MemberState]) -> Finding {
         }
     });
     let kinds = kinds.collect::<Vec<_>>().join(", ");
-    warning(
-        "mixed-mode",
-        CLUSTER,
-        &format!(
+    Check::MixedMode.at(CLUSTER, &format!(
             "The cluster is in mixed mode, so Sternpost's backups, state digests and automatic membership wait: {kinds}."
-        ),
-        "Use `etcdctl snapshot save` meanwhile. The mode ends once all members have run Sternpost for --sternpost-mixed-settle-time, unless one has --sternpost-keep-mixed.",
-    )
+        ))
 }
 
 fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Finding> {
     let name = &now.name;
     if name.is_empty() {
-        return vec![warning(
-            "member-not-started",
+        return vec![Check::MemberNotStarted.at(
             &format!("{:x}", now.id),
             "The member was added, but has never started.",
-            "Start it, or run `etcdctl member remove`.",
         )];
     }
     if !before.is_reachable && !now.is_reachable {
         // The quorum doesn't depend on a learner.
-        let finding = if now.is_learner { warning } else { critical };
-        return vec![finding(
-            "member-unreachable",
-            name,
-            "The member doesn't answer at its peer URLs.",
-            "Start it, or check the network and its certificates. Don't restart any other member until it is back.",
-        )];
+        let check = if now.is_learner {
+            Check::LearnerUnreachable
+        } else {
+            Check::MemberUnreachable
+        };
+        return vec![check.at(name, "The member doesn't answer at its peer URLs.")];
     }
     let mut found = Vec::new();
     if now.clock_skew_millis > SKEW_MILLIS_MAX {
-        found.push(warning("clock-skew", name, &format!("The member's clock differs from another member's by {:.1} s. Certificates, JWTs and backup times need accurate clocks.", now.clock_skew_millis as f64 / 1000.), "Synchronize all hosts with NTP."));
+        found.push(Check::ClockSkew.at(name, &format!("The member's clock differs from another member's by {:.1} s. Certificates, JWTs and backup times need accurate clocks.", now.clock_skew_millis as f64 / 1000.)));
     }
     let round_trip = Duration::from_micros(before.round_trip_micros.min(now.round_trip_micros));
     if round_trip > heartbeat {
-        found.push(warning("slow-network", name, &format!("A round trip to the member takes {round_trip:.0?}, longer than the heartbeat interval."), "Check the network. If this latency is expected, raise --heartbeat-interval to the round-trip time, and --election-timeout to ten times that."));
+        found.push(Check::SlowNetwork.at(name, &format!("A round trip to the member takes {round_trip:.0?}, longer than the heartbeat interval.")));
     }
     if before.lag.min(now.lag) > LAG_MAX {
-        found.push(warning(
-            "member-lags",
+        found.push(Check::MemberLags.at(
             name,
             &format!(
                 "The member is {} entries behind, so its reads are slow or stale.",
                 now.lag
             ),
-            "Unless it has just started, check its disk and CPU.",
         ));
     }
     found

@@ -1,19 +1,19 @@
 //! Checks of the stored data, and of the clients that use it.
 
-use super::{CLUSTER, Counters, Facts, RECENT_MINUTES, critical, warning};
+use super::{CLUSTER, Check, Counters, Facts, RECENT_MINUTES};
 use crate::{escape, unix_millis};
 use sternpost_proto::sternpostpb::Finding;
 
-const QUOTA_PERCENT_MAX: u64 = 80;
+pub const QUOTA_PERCENT_MAX: u64 = 80;
 /// The store's growth trend is checked only once the store uses more than this share of the quota.
 /// In a smaller store, growth is usually history that the next compaction removes.
-const TREND_FROM_PERCENT: u64 = 50;
+pub const TREND_FROM_PERCENT: u64 = 50;
 const DAY_SECS: f64 = 86_400.;
-const OLD_REVISIONS_MAX: u64 = 100_000;
+pub const OLD_REVISIONS_MAX: u64 = 100_000;
 /// Keys larger than this are reported. The value is two thirds of the default request size limit.
-const KEY_BYTES_MAX: u64 = 1 << 20;
+pub const KEY_BYTES_MAX: u64 = 1 << 20;
 const LEASE_SECS_MAX: i64 = 365 * 86_400;
-const CLIENT_ERRORS_MIN: u64 = 50;
+pub const CLIENT_ERRORS_MIN: u64 = 50;
 /// From this share on, old revisions are named as the cause of a full store.
 const OLD_PERCENT_MIN: u64 = 50;
 
@@ -26,19 +26,15 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
             Some(..QUOTA_PERCENT_MAX) => "This member's store has room again.".to_owned(),
             _ => make_space(facts),
         };
-        found.push(critical(
-            "alarm-nospace",
-            CLUSTER,
-            "The NOSPACE alarm is active, so puts fail.",
-            &format!("{remedy} Once all members have room, run `etcdctl alarm disarm`."),
-        ));
+        found.push(Finding {
+            advice: format!("{remedy} Once all members have room, run `etcdctl alarm disarm`."),
+            ..Check::AlarmNospace.at(CLUSTER, "The NOSPACE alarm is active, so puts fail.")
+        });
     }
     if has_alarm("CORRUPT") {
-        found.push(critical(
-            "alarm-corrupt",
+        found.push(Check::AlarmCorrupt.at(
             CLUSTER,
             "The CORRUPT alarm is active: a member's data has diverged, so writes fail.",
-            "Replace the member named by `etcdctl alarm list`, then run `etcdctl alarm disarm`.",
         ));
     }
     if let Some(key) = facts
@@ -47,15 +43,13 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
         .as_ref()
         .filter(|it| it.bytes > KEY_BYTES_MAX)
     {
-        found.push(warning(
-            "large-keys",
+        found.push(Check::LargeKeys.at(
             CLUSTER,
             &format!(
                 "The key {} takes up {} KiB, and each change stores another copy.",
                 escape(&key.key),
                 key.bytes >> 10
             ),
-            "Split the value, or keep it in an object store.",
         ));
     }
     if let Some((ttl_secs, id)) = facts
@@ -63,23 +57,28 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
         .longest_lease
         .filter(|it| it.0 > LEASE_SECS_MAX)
     {
-        found.push(warning("endless-leases", CLUSTER, &format!("The lease {:x} has a TTL of {} days, so its keys outlive their owner.", id, ttl_secs / 86_400), "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys."));
+        found.push(Check::EndlessLeases.at(
+            CLUSTER,
+            &format!(
+                "The lease {:x} has a TTL of {} days, so its keys outlive their owner.",
+                id,
+                ttl_secs / 86_400
+            ),
+        ));
     }
     let [before, now] = [facts.before, facts.now]
         .map(|it| it.metrics.sum("etcd_debugging_mvcc_slow_watcher_total"));
     if before.min(now) > 0. {
-        found.push(warning("slow-watchers", name, &format!("Watchers that don't keep up with their events: {now}. A compaction will cancel them."), "Restart clients that have stopped reading. With --sternpost-usage, `sternpost usage --clients` shows which clients have watches."));
+        found.push(Check::SlowWatchers.at(name, &format!("Watchers that don't keep up with their events: {now}. A compaction will cancel them.")));
     }
     let mut clients = facts.clients.iter();
     if let Some(it) = clients.find(|it| it.errors >= CLIENT_ERRORS_MIN.max(it.requests / 2)) {
-        found.push(warning(
-            "failing-client",
+        found.push(Check::FailingClient.at(
             name,
             &format!(
                 "{} of the last {} requests by {} have failed.",
                 it.errors, it.requests, it.client
             ),
-            "Check that client's log, credentials and permissions.",
         ));
     }
     found
@@ -106,12 +105,10 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
     let (report, name) = (&facts.now.report, facts.name);
     let percent = used_percent(facts)?;
     if percent >= QUOTA_PERCENT_MAX {
-        return Some(critical(
-            "quota-near",
-            name,
-            &format!("The store uses {percent} % of its quota."),
-            &make_space(facts),
-        ));
+        return Some(Finding {
+            advice: make_space(facts),
+            ..Check::QuotaNear.at(name, &format!("The store uses {percent} % of its quota."))
+        });
     }
     let secs_left = |since: &Counters| {
         let grown = report.db_bytes.saturating_sub(since.db_bytes) as f64;
@@ -124,8 +121,10 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
         "The store uses {percent} % of its quota. At its current growth rate, it will be full in {:.1} hours.",
         secs / 3600.
     );
-    (percent >= TREND_FROM_PERCENT && secs < 7. * DAY_SECS)
-        .then(|| warning("quota-trend", name, &problem, &make_space(facts)))
+    (percent >= TREND_FROM_PERCENT && secs < 7. * DAY_SECS).then(|| Finding {
+        advice: make_space(facts),
+        ..Check::QuotaTrend.at(name, &problem)
+    })
 }
 
 fn compaction(facts: &Facts<'_>) -> Option<Finding> {
@@ -150,12 +149,5 @@ fn compaction(facts: &Facts<'_>) -> Option<Finding> {
         None => is_recent,
     };
     let problem = format!("The store holds {old} old revisions, and nothing compacts them.");
-    (old > OLD_REVISIONS_MAX && !is_compacted).then(|| {
-        warning(
-            "no-compaction",
-            CLUSTER,
-            &problem,
-            "Set --auto-compaction-retention=1h.",
-        )
-    })
+    (old > OLD_REVISIONS_MAX && !is_compacted).then(|| Check::NoCompaction.at(CLUSTER, &problem))
 }

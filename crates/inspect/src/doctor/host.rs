@@ -1,11 +1,11 @@
 //! Checks of this member's disks, file descriptors, certificates and backups.
 
-use super::{Facts, RECENT_MINUTES, critical, warning};
+use super::{Check, Facts, RECENT_MINUTES};
 use std::path::Path;
 use sternpost_proto::sternpostpb::{Finding, Timed};
 
 /// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
-const SYNC_MICROS_MAX: u64 = 50_000;
+pub const SYNC_MICROS_MAX: u64 = 50_000;
 /// A member with few writes is judged by about this many of its last syncs, so that a few slow
 /// syncs don't trigger a finding.
 const SYNCS_MIN: u64 = 100;
@@ -13,13 +13,13 @@ const SYNCS_MIN: u64 = 100;
 const OBSERVED_SYNCS_MIN: u64 = 3;
 /// Free disk space below this limit is reported. The limit leaves enough space for a few log
 /// segments and flushes.
-const FREE_BYTES_MIN: u64 = 256 << 20;
+pub const FREE_BYTES_MIN: u64 = 256 << 20;
 /// A volume of twice the quota plus this never fills.
-const WORKING_BYTES: u64 = 512 << 20;
+pub const WORKING_BYTES: u64 = 512 << 20;
 /// The share of the descriptor limit that triggers a warning. At about 80 % of the limit, new
 /// clients start to wait.
-const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
-const CERTIFICATE_DAYS_MIN: f64 = 14.;
+pub const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
+pub const CERTIFICATE_DAYS_MIN: f64 = 14.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     let (metrics, name) = (&facts.now.metrics, facts.name);
@@ -29,13 +29,11 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
         metrics.sum("process_max_fds"),
     );
     if open > limit * DESCRIPTORS_SHARE_MAX {
-        found.push(warning(
-            "descriptors",
+        found.push(Check::Descriptors.at(
             name,
             &format!(
                 "{open} of {limit} file descriptors are in use; new clients may have to wait."
             ),
-            "Raise the limit (LimitNOFILE=), or find the client that leaks connections.",
         ));
     }
     for kind in ["certificate", "ca"] {
@@ -58,31 +56,22 @@ fn backups(facts: &Facts<'_>) -> Vec<Finding> {
     let (name, metrics) = (facts.name, &facts.now.metrics);
     let mut found = Vec::new();
     if metrics.sum("sternpost_backup_location_suspect") > 0. {
-        found.push(warning(
-            "backup-location",
+        found.push(Check::BackupLocation.at(
             name,
             "The backup directory is on the member's own disk, or its path is probably a mistake.",
-            "Mount the backup volume, or correct --sternpost-backup-url as the member's log says. If the directory is right, create the file .sternpost-local in it.",
         ));
     }
     if metrics.sum("sternpost_backup_failing_since_timestamp_seconds") > 0. {
-        found.push(critical(
-            "backups-fail",
-            name,
-            "Backups are failing.",
-            "See the member's log for the error. Check --sternpost-backup-url and the credentials.",
-        ));
+        found.push(Check::BackupsFail.at(name, "Backups are failing."));
     }
     let lag = metrics.sum("sternpost_backup_archive_lag_seconds");
     let interval = facts
         .config
         .map(|it| it.sternpost_backup_archive_interval.as_secs_f64());
     if interval.is_some_and(|secs| lag > 3. * secs.max(1.)) {
-        found.push(warning(
-            "archive-behind",
+        found.push(Check::ArchiveBehind.at(
             name,
             &format!("Changes from the last {lag} s have not been archived."),
-            "Check the object store, and --sternpost-backup-bandwidth.",
         ));
     }
     found
@@ -91,23 +80,17 @@ fn backups(facts: &Facts<'_>) -> Vec<Finding> {
 /// A finding if a certificate expires soon. `ends` is in seconds since 1970.
 pub fn certificate(subject: &str, what: &str, ends: f64) -> Option<Finding> {
     let days = (ends - crate::unix_millis() as f64 / 1000.) / 86_400.;
-    let advice = "Replace the files; no restart is needed.";
     if days < 0. {
         let problem = format!("{what} has expired.");
-        return Some(critical("certificate-expired", subject, &problem, advice));
+        return Some(Check::CertificateExpired.at(subject, &problem));
     }
     let problem = format!("{what} expires in {days:.1} days.");
-    (days < CERTIFICATE_DAYS_MIN).then(|| warning("certificate-expires", subject, &problem, advice))
+    (days < CERTIFICATE_DAYS_MIN).then(|| Check::CertificateExpires.at(subject, &problem))
 }
 
 /// The finding for `--unsafe-no-fsync`.
 pub fn no_fsync(subject: &str) -> Finding {
-    warning(
-        "no-fsync",
-        subject,
-        "A power loss can destroy acknowledged writes.",
-        "Remove --unsafe-no-fsync.",
-    )
+    Check::NoFsync.at(subject, "A power loss can destroy acknowledged writes.")
 }
 
 /// The mean duration of the latest syncs of the log, in microseconds.
@@ -134,31 +117,19 @@ fn disks(facts: &Facts<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     let mean = sync_micros(facts);
     if mean > SYNC_MICROS_MAX {
-        found.push(warning(
-            "slow-disk",
+        found.push(Check::SlowDisk.at(
             name,
             &format!(
                 "Syncing the log takes at least {} ms on average, and every write waits for it.",
                 mean / 1000
             ),
-            "Use an SSD that no other busy program shares, at least for --wal-dir.",
         ));
     }
     if metrics.sum("sternpost_member_stuck") > 0. {
-        found.push(critical(
-            "disk-stalled",
-            name,
-            "Disk writes have stalled.",
-            "Free disk space, or look for I/O errors in the kernel's log.",
-        ));
+        found.push(Check::DiskStalled.at(name, "Disk writes have stalled."));
     }
     if metrics.sum("sternpost_scrub_damages_total") > 0. {
-        found.push(critical(
-            "damaged-data",
-            name,
-            "The scrub has found corrupt data on disk.",
-            "Replace the member, with an empty data directory on another disk.",
-        ));
+        found.push(Check::DamagedData.at(name, "The scrub has found corrupt data on disk."));
     }
     if let Some(config) = facts.config {
         found.extend(config.unsafe_no_fsync.then(|| no_fsync(name)));
@@ -183,26 +154,12 @@ fn small_volume(subject: &str, dir: &Path, quota_bytes: Option<u64>) -> Option<F
         size >> 20,
         needed >> 20
     );
-    (size < needed).then(|| {
-        warning(
-            "small-volume",
-            subject,
-            &problem,
-            "Enlarge the volume, or lower `--quota-backend-bytes`.",
-        )
-    })
+    (size < needed).then(|| Check::SmallVolume.at(subject, &problem))
 }
 
 /// A finding if the file system of a directory is nearly full.
 pub fn disk_space(subject: &str, dir: &Path) -> Option<Finding> {
     let free = sternpost_storage::free_bytes(dir)?;
     let problem = format!("Only {} MiB are free in {}.", free >> 20, dir.display());
-    (free < FREE_BYTES_MIN).then(|| {
-        critical(
-            "disk-space",
-            subject,
-            &problem,
-            "Enlarge the volume, or compact and defragment.",
-        )
-    })
+    (free < FREE_BYTES_MIN).then(|| Check::DiskSpace.at(subject, &problem))
 }

@@ -1,16 +1,16 @@
 //! Checks for clients and prefixes that take more than their share.
 
-use super::{CLUSTER, Facts, critical, warning};
+use super::{CLUSTER, Check, Facts};
 use crate::{escape, rules::describe};
 use sternpost_proto::sternpostpb::Finding;
 
 /// A key is hot from this many calls a second, if they are half of all calls.
-const HOT_KEY_RATE: u64 = 500;
+pub const HOT_KEY_RATE: u64 = 500;
 /// A lister is heavy from this many bytes a second. One long list is not enough.
-const LISTER_BYTES: u64 = 20 << 20;
-const LISTER_CALLS: u64 = 3;
-const IDLE_LEASES_MAX: u64 = 10_000;
-const QUOTA_PERCENT_MAX: u64 = 90;
+pub const LISTER_BYTES: u64 = 20 << 20;
+pub const LISTER_CALLS: u64 = 3;
+pub const IDLE_LEASES_MAX: u64 = 10_000;
+pub const QUOTA_PERCENT_MAX: u64 = 90;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     let mut found = Vec::from_iter(
@@ -20,16 +20,14 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     );
     for (rule, used) in &facts.stored.quotas {
         if used.saturating_mul(100) >= rule.limit.saturating_mul(QUOTA_PERCENT_MAX) {
-            let finding = if *used >= rule.limit && !rule.only_warns {
-                critical
+            let check = if *used >= rule.limit && !rule.only_warns {
+                Check::PrefixQuotaReached
             } else {
-                warning
+                Check::PrefixQuota
             };
-            found.push(finding(
-                "prefix-quota",
+            found.push(check.at(
                 CLUSTER,
                 &format!("{used} of the quota of {} are used.", describe(rule)),
-                "Remove keys with that prefix, or raise the quota with `sternpost limit set`.",
             ));
         }
     }
@@ -55,12 +53,11 @@ fn hot_key(facts: &Facts<'_>) -> Option<Finding> {
     let all: u64 = facts.traffic.flows.iter().map(|it| it.requests).sum();
     let rate = rate(facts, hot.requests);
     (rate >= HOT_KEY_RATE && 2 * hot.requests >= all).then(|| {
-        let advice = format!(
-            "`sternpost top` shows the client. `sternpost limit set --prefix {} --writes 50` slows the writes, and --read-bytes the reads.",
-            word(&hot.key, "KEY")
+        let problem = format!(
+            "The key {} gets {rate} requests a second.",
+            escape(&hot.key)
         );
-        let problem = format!("The key {} gets {rate} requests a second.", escape(&hot.key));
-        warning("hot-key", facts.name, &problem, &advice)
+        Check::HotKey.with_value(facts.name, &problem, &word(&hot.key, "KEY"))
     })
 }
 
@@ -77,21 +74,16 @@ fn lister(facts: &Facts<'_>) -> Option<Finding> {
         rate(facts, heavy.sent_bytes) >> 20,
         escape(&heavy.prefix)
     );
-    let advice = format!(
-        "It should watch instead of listing again. `sternpost limit set --client {} --read-bytes 5MiB` slows it.",
-        word(heavy.client.as_bytes(), "CLIENT")
-    );
-    Some(warning("heavy-lister", facts.name, &problem, &advice))
+    let client = word(heavy.client.as_bytes(), "CLIENT");
+    Some(Check::HeavyLister.with_value(facts.name, &problem, &client))
 }
 
 fn leases(facts: &Facts<'_>) -> Option<Finding> {
     let idle = facts.stored.idle_leases;
     (idle >= IDLE_LEASES_MAX).then(|| {
-        warning(
-            "leaking-leases",
+        Check::LeakingLeases.at(
             CLUSTER,
             &format!("{idle} leases have no keys, and a TTL of at least an hour."),
-            "`sternpost top` shows who calls LeaseGrant. That client should reuse or revoke its leases; `sternpost limit set --client CLIENT --writes 10` slows it.",
         )
     })
 }

@@ -7,6 +7,7 @@
 //! A member runs the checks on itself. For etcd, and for a member at which no login is possible, the
 //! command `doctor` runs them on the facts that it can collect from outside.
 
+mod checks;
 mod cluster;
 mod data;
 mod history;
@@ -18,6 +19,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
+pub use checks::Check;
 pub use cluster::version_mismatch;
 pub use history::{Counters, History};
 pub use host::{certificate, disk_space, no_fsync};
@@ -83,25 +85,6 @@ pub fn diagnose(facts: &Facts<'_>) -> Vec<Finding> {
     findings.extend(load::check(facts));
     findings.sort_by(|one, other| one.severity.cmp(&other.severity));
     findings
-}
-
-/// A finding that needs attention soon.
-pub fn warning(check: &str, subject: &str, problem: &str, advice: &str) -> Finding {
-    Finding {
-        check: check.to_owned(),
-        severity: "warning".to_owned(),
-        subject: crate::escape(subject.as_bytes()),
-        problem: problem.to_owned(),
-        advice: advice.to_owned(),
-    }
-}
-
-/// A finding that affects clients or endangers data now.
-pub fn critical(check: &str, subject: &str, problem: &str, advice: &str) -> Finding {
-    Finding {
-        severity: "critical".to_owned(),
-        ..warning(check, subject, problem, advice)
-    }
 }
 
 /// The value of every flag, without secrets.
