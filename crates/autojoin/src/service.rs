@@ -34,7 +34,7 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Why the process has to restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// The member was removed, or its data is a stale copy. It rejoins under a new ID.
+    /// The member was removed, or its data is an older copy. It rejoins under a new ID.
     Rejoin,
     /// An operator has chosen this member to recover the cluster at its current revision.
     ForceNewCluster,

@@ -22,8 +22,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Whether this member should take backups now. A member on a stale copy may be its own leader,
-    /// so the leader's assignment is not enough.
+    /// Whether this member should take backups now. A member on an older copy may be its own
+    /// leader, so the leader's assignment is not enough.
     pub fn has_duty(&self) -> bool {
         self.prober.backup_duty.is_ours() && self.reader.member.role.may_act()
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// After a task has failed for this long, another member should try.
-const HAND_OVER_AFTER: Duration = Duration::from_secs(10);
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(10);
 
 /// The tasks that are currently failing.
 pub struct Failures<'a> {
@@ -63,7 +63,7 @@ impl<'a> Failures<'a> {
         let since = tasks.values().map(|(since, _)| *since).min();
         self.context.reader.member.metrics.backup.set_failing(since);
         let lasts =
-            since.is_some_and(|since| since.elapsed().unwrap_or(Duration::MAX) >= HAND_OVER_AFTER);
+            since.is_some_and(|since| since.elapsed().unwrap_or(Duration::MAX) >= GIVE_WAY_AFTER);
         self.context.prober.backup_duty.set_failing(lasts);
     }
 }

@@ -7,7 +7,7 @@ use crate::{
         self,
         tests::{TestServer, config},
     },
-    rpc::{Admission, Router, SlowCallLog, tests::fake_kv},
+    rpc::{LocalMember, Router, SlowCallLog, tests::fake_kv},
 };
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
@@ -20,7 +20,7 @@ fn calls(services: &Arc<Services>, router: Router) -> Arc<RpcServer> {
         router,
         metrics: member.metrics.clone(),
         receive_max: member.config.grpc_receive_max(),
-        admission: member.clone(),
+        member: member.clone(),
         slow: SlowCallLog::NEVER,
         audit: None,
         stopping: CancellationToken::new(),
@@ -185,7 +185,7 @@ async fn a_long_watch_response_is_one_chunk() {
 /// A voter that loses its leader when the `CancellationToken` is cancelled.
 struct LosesLeader(CancellationToken);
 
-impl Admission for LosesLeader {
+impl LocalMember for LosesLeader {
     fn is_learner(&self) -> bool {
         false
     }
@@ -210,7 +210,7 @@ async fn aborted_stream_ends_with_an_error_line() {
         let mut calls = calls(&server.services, api::router(&server.services));
         let rpc = Arc::get_mut(&mut calls).unwrap();
         match loses_leader {
-            true => rpc.admission = Arc::new(LosesLeader(end.clone())),
+            true => rpc.member = Arc::new(LosesLeader(end.clone())),
             false => rpc.stopping = end.clone(),
         }
         let request = Request::post("/v3/watch").header("grpc-metadata-hasleader", "true");

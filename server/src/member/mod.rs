@@ -18,7 +18,7 @@ use crate::{
     admission::Rates,
     error::ApiError,
     memory::MemoryPool,
-    rpc::{Admission, MethodPolicy},
+    rpc::{LocalMember, MethodPolicy},
 };
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
@@ -233,7 +233,7 @@ impl Member {
     }
 }
 
-impl Admission for Member {
+impl LocalMember for Member {
     fn usage(&self) -> Option<&Usage> {
         self.usage.as_deref()
     }

@@ -54,7 +54,7 @@ impl NodeObserver {
             && Marker::OlderCopy.path(dir).exists()
         {
             let error = restart::exec(Restart::Rejoin, dir);
-            tracing::error!(error, "membership: can't replace the stale copy");
+            tracing::error!(error, "membership: can't replace the older copy");
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     cluster::Change,
     error::ApiError,
     http::members_json,
-    rpc::Admission as _,
+    rpc::LocalMember as _,
     services::Services,
 };
 use http::HeaderMap;

@@ -1,7 +1,7 @@
 //! The state of an admitted call, which its request body, its handler and its response body share.
 
 use super::{
-    Admission, MethodPolicy,
+    LocalMember, MethodPolicy,
     codec::Reply,
     policy::{is_vital, method_policy},
     recorder::CallRecorder,
@@ -51,7 +51,7 @@ pub struct RequestContext {
     /// The client wants its stream to end when the leader is lost.
     pub needs_leader: bool,
     /// Set if the call has credentials or a policy to check.
-    admission: Option<Arc<dyn Admission>>,
+    member: Option<Arc<dyn LocalMember>>,
 }
 
 impl RequestContext {
@@ -59,13 +59,13 @@ impl RequestContext {
     pub fn new(
         actor: Actor,
         recorder: CallRecorder,
-        admission: &Arc<dyn Admission>,
+        member: &Arc<dyn LocalMember>,
         needs_leader: bool,
     ) -> Self {
         let call = Call::new(recorder, actor.account());
         let has_policy = method_policy(&call.method.path) != MethodPolicy::PerRequest;
         Self {
-            admission: (has_policy || actor.credentials().is_some()).then(|| admission.clone()),
+            member: (has_policy || actor.credentials().is_some()).then(|| member.clone()),
             actor,
             needs_leader,
             call,
@@ -75,17 +75,17 @@ impl RequestContext {
     /// Waits until this member can verify the caller's token, then checks the policy of the method.
     /// The permission for particular keys is checked when the request is executed.
     pub async fn authorize(&self) -> Result<(), ApiError> {
-        let Some(admission) = &self.admission else {
+        let Some(member) = &self.member else {
             return Ok(());
         };
         if let Some(credentials) = self.actor.credentials()
-            && let Some(caught_up) = admission.catch_up(credentials)
+            && let Some(caught_up) = member.catch_up(credentials)
         {
             caught_up.await?;
         }
         match method_policy(&self.call.method.path) {
             MethodPolicy::PerRequest => Ok(()),
-            policy => admission.check(&self.actor, policy),
+            policy => member.check(&self.actor, policy),
         }
     }
 }

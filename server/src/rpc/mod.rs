@@ -84,7 +84,7 @@ use tonic::{Code, Status};
 pub type ResponseFuture = BoxFuture<'static, http::Response<ResponseBody>>;
 
 /// The state of the member that admission and authentication depend on.
-pub trait Admission: Send + Sync {
+pub trait LocalMember: Send + Sync {
     /// Whether this member is a learner, which serves only a few methods.
     fn is_learner(&self) -> bool;
     /// Whether this member sends its clients to the others.
@@ -139,7 +139,7 @@ pub struct RpcServer {
     /// The largest message accepted, in bytes.
     pub receive_max: usize,
     /// The state of this member, which is checked before a call is admitted.
-    pub admission: Arc<dyn Admission>,
+    pub member: Arc<dyn LocalMember>,
     /// When a call is logged as slow.
     pub slow: SlowCallLog,
     /// The audit log, if enabled.
@@ -170,7 +170,7 @@ impl RpcServer {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,
     {
-        if older_clients::is_older(request.headers()) && self.admission.is_learner() {
+        if older_clients::is_older(request.headers()) && self.member.is_learner() {
             return older_clients::with_older_code(self.dispatch(request, connection));
         }
         self.dispatch(request, connection)
@@ -206,7 +206,7 @@ impl RpcServer {
 
     /// Whether callers of this method should use another member.
     pub fn sheds(&self, path: &str) -> bool {
-        self.admission.is_shedding() && policy::needs_cluster(path)
+        self.member.is_shedding() && policy::needs_cluster(path)
     }
 
     /// Admits or rejects a client call. Every call passes through here, and no other function
@@ -224,9 +224,9 @@ impl RpcServer {
         }
         let deadline = headers::timeout(headers).map(|time| Instant::now() + time);
         let by_gateway = request.extensions().get::<ByGateway>().is_some();
-        let credentials =
-            self.admission
-                .credentials(headers, connection, by_gateway, method.streams);
+        let credentials = self
+            .member
+            .credentials(headers, connection, by_gateway, method.streams);
         let audit_context = self.audit.as_ref().map(|audit| {
             Arc::new(AuditContext {
                 audit: audit.clone(),
@@ -242,10 +242,10 @@ impl RpcServer {
             remote: connection.remote,
             certificate: connection.certificate.clone(),
             credentials: credentials.clone(),
-            traffic: self.admission.traffic().cloned(),
+            traffic: self.member.traffic().cloned(),
         };
         recorder.set_audit(audit_context.as_ref());
-        if let Some(usage) = self.admission.usage() {
+        if let Some(usage) = self.member.usage() {
             let credentials = credentials.clone();
             let user = Box::new(move || credentials.as_ref()?.resolved_user().cloned());
             recorder.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
@@ -257,7 +257,7 @@ impl RpcServer {
             return Err(status);
         }
         let needs_leader = method.streams && headers::wants_leader(headers);
-        let leader_loss = needs_leader.then(|| self.admission.leader_loss());
+        let leader_loss = needs_leader.then(|| self.member.leader_loss());
         let actor = Actor::Client(Client {
             credentials,
             connection: connection.clone(),
@@ -267,10 +267,10 @@ impl RpcServer {
         });
         let stopping = method.is_endless.then(|| self.stopping.clone());
         let moves = method.is_endless && policy::needs_cluster(&method.path);
-        let shedding = moves.then(|| self.admission.shedding_begun()).flatten();
+        let shedding = moves.then(|| self.member.shedding_begun()).flatten();
         let limits = CallLimits::new(deadline, stopping, shedding, leader_loss);
         Ok((
-            RequestContext::new(actor, recorder, &self.admission, needs_leader),
+            RequestContext::new(actor, recorder, &self.member, needs_leader),
             limits,
         ))
     }
@@ -281,14 +281,14 @@ impl RpcServer {
         headers: &HeaderMap,
         deadline: Option<Instant>,
     ) -> Result<(), Status> {
-        if self.admission.is_learner() && !policy::is_for_learners(&method.path) {
+        if self.member.is_learner() && !policy::is_for_learners(&method.path) {
             return Err(ApiError::NotSupportedForLearner.into());
         }
         if self.sheds(&method.path) && !policy::sheds_in_handler(&method.path) {
             return Err(ApiError::UseAnotherMember.into());
         }
         headers::count_client(&self.metrics, method, headers)?;
-        if headers::wants_leader(headers) && !self.admission.has_leader() {
+        if headers::wants_leader(headers) && !self.member.has_leader() {
             return Err(ApiError::NoLeader.into());
         }
         // Check the deadline here too: Tokio's timer has millisecond resolution, so with the timer

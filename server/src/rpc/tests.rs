@@ -27,13 +27,13 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// A member with a configurable role and leader.
-struct FakeAdmission {
+struct FakeMember {
     learner: bool,
     leader: Arc<AtomicBool>,
     leader_loss: CancellationToken,
 }
 
-impl Admission for FakeAdmission {
+impl LocalMember for FakeMember {
     fn is_learner(&self) -> bool {
         self.learner
     }
@@ -47,8 +47,8 @@ impl Admission for FakeAdmission {
     }
 }
 
-fn admission(learner: bool, leader: bool) -> Arc<FakeAdmission> {
-    Arc::new(FakeAdmission {
+fn member(learner: bool, leader: bool) -> Arc<FakeMember> {
+    Arc::new(FakeMember {
         learner,
         leader: Arc::new(AtomicBool::new(leader)),
         leader_loss: CancellationToken::new(),
@@ -60,7 +60,7 @@ fn calls(router: Router) -> RpcServer {
         router,
         metrics: Metrics::default(),
         receive_max: 1000,
-        admission: admission(false, true),
+        member: member(false, true),
         slow: SlowCallLog::NEVER,
         audit: None,
         stopping: CancellationToken::new(),
@@ -298,10 +298,10 @@ async fn shutdown_ends_bidirectional_streams() {
 
 #[tokio::test]
 async fn require_leader_stream_ends_after_prolonged_leader_loss() {
-    let admission = admission(false, true);
-    let leader_loss = admission.leader_loss.clone();
+    let member = member(false, true);
+    let leader_loss = member.leader_loss.clone();
     let calls = RpcServer {
-        admission,
+        member,
         ..calls(silent_stream())
     };
     let service = ListenerService::new(Some(calls.into()), None);
@@ -318,10 +318,10 @@ async fn require_leader_stream_ends_after_prolonged_leader_loss() {
 
 #[tokio::test]
 async fn require_leader_call_is_rejected_without_a_leader() {
-    let admission = admission(false, false);
-    let has_leader = admission.leader.clone();
+    let member = member(false, false);
+    let has_leader = member.leader.clone();
     let calls = RpcServer {
-        admission,
+        member,
         ..calls(echo())
     };
     let service = ListenerService::new(Some(calls.into()), None);
@@ -348,7 +348,7 @@ async fn learner_serves_only_a_few_methods() {
     assert!(admitted.into_iter().all(policy::is_for_learners));
     assert!(!refused.into_iter().any(policy::is_for_learners));
     let calls = RpcServer {
-        admission: admission(true, true),
+        member: member(true, true),
         ..calls(silent_stream())
     };
     let service = ListenerService::new(Some(calls.into()), None);

@@ -82,7 +82,7 @@ impl ListenerServices {
             router: api::router(services),
             metrics: member.metrics.clone(),
             receive_max: config.grpc_receive_max(),
-            admission: member.clone(),
+            member: member.clone(),
             slow: SlowCallLog {
                 call: config.warning_unary_request_duration,
                 read: config.warning_apply_duration,

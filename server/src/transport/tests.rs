@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     api::{generated::health_server::HealthServer, health::AlwaysServing},
     cluster,
-    rpc::{Admission, Router, RpcServer, SlowCallLog},
+    rpc::{LocalMember, Router, RpcServer, SlowCallLog},
 };
 use sternpost_config::{Config, Url};
 use sternpost_metrics::Metrics;
@@ -20,7 +20,7 @@ use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 /// A voting member that knows a leader.
 struct Leading;
 
-impl Admission for Leading {
+impl LocalMember for Leading {
     fn is_learner(&self) -> bool {
         false
     }
@@ -39,7 +39,7 @@ fn service(stopping: &CancellationToken) -> ListenerService {
         router: Router::default().with(HealthServer::new(AlwaysServing)),
         metrics: Metrics::default(),
         receive_max: 1 << 20,
-        admission: Arc::new(Leading),
+        member: Arc::new(Leading),
         slow: SlowCallLog::NEVER,
         audit: None,
         stopping: stopping.clone(),

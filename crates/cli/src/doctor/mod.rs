@@ -139,7 +139,7 @@ impl Doctor {
         if stopped.inventory.is_marked(Marker::OlderCopy) {
             findings.push(advised(Check::OlderCopy.at(
                 &name,
-                "The data is a stale copy: it lacks writes that the member had acknowledged.",
+                "The data is an older copy: it lacks writes that the member had acknowledged.",
             )));
         }
         Ok(Diagnosis {

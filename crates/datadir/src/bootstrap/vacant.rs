@@ -1,8 +1,8 @@
 //! Data directories without a usable member, for `--sternpost-join`.
 //!
 //! The file `member/retired` marks the data as retired: either the member was removed from the
-//! cluster, or the data is a stale copy. The data stays in place until the cluster has admitted the
-//! replacement member. Then the data moves to `<data-dir>/retired`, replacing any older retired
+//! cluster, or the data is an older copy. The data stays in place until the cluster has admitted
+//! the replacement member. Then the data moves to `<data-dir>/retired`, replacing any older retired
 //! data.
 
 use super::{

@@ -157,7 +157,7 @@ checks! {
         ("The member knows no leader."),
         "Start the missing members, or repair the network between them. If a majority have lost their data, recover the cluster or restore a backup.";
     OlderCopy: critical "older-copy",
-        ("A stopped member has a stale copy of its data."),
+        ("A stopped member has an older copy of its data."),
         RUN_CHECK;
     PrefixQuota: warning "prefix-quota",
         ("A prefix uses {}% of its quota (warning).", load::QUOTA_PERCENT_MAX),

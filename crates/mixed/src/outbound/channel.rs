@@ -200,7 +200,7 @@ impl PeerChannel for EtcdChannel {
         })
     }
 
-    /// etcd doesn't report what the caller has acknowledged. Its heartbeats reveal a stale copy.
+    /// etcd doesn't report what the caller has acknowledged. Its heartbeats reveal an older copy.
     fn members(&self, _: pb::MembersRequest) -> Call<'_, pb::MembersResponse> {
         Box::pin(ready(Ok(pb::MembersResponse::default())))
     }

@@ -90,7 +90,7 @@ impl Port {
                 router: router(services),
                 metrics: member.metrics.clone(),
                 receive_max: member.config.grpc_receive_max(),
-                admission: member.clone(),
+                member: member.clone(),
                 slow: SlowCallLog::NEVER,
                 audit: None,
                 stopping: stopping.clone(),
