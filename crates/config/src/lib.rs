@@ -41,7 +41,7 @@ pub use memory::{MemoryShares, bytes as parse_bytes};
 pub use mixed::InMixedMode;
 pub use notice::ConfigMessage;
 pub use rotation::Rotation;
-pub use sources::{EarlyExit, Loaded, load};
+pub use sources::{EarlyExit, Loaded, load, only_prints};
 pub use urls::{Scheme, Url, join as join_urls};
 pub use values::{
     AutoCompactionMode, ClusterState, Compression, ConsoleMode, IfBackupsExist, LogFormat,

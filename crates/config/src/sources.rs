@@ -112,6 +112,14 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
     }
 }
 
+/// Whether the command line asks for the help or the version, or is malformed. Unlike [`load`],
+/// this reads no config file, which may be a pipe.
+pub fn only_prints(arguments: &[String]) -> bool {
+    scan(arguments)
+        .ok()
+        .is_none_or(|line| line.contains_key("version"))
+}
+
 /// An invalid setting.
 pub(super) enum FlagError {
     /// Found while parsing the command line: exit code 2.

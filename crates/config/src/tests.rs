@@ -41,6 +41,13 @@ fn no_flag_of_an_earlier_version_is_missing() {
 }
 
 #[test]
+fn the_help_and_the_version_start_no_server() {
+    let prints = |words: [&str; 2]| only_prints(&words.map(str::to_owned));
+    assert!(prints(["--name=a", "-h"]) && prints(["--name=a", "--version"]));
+    assert!(!prints(["--name", "--version"]) && !prints(["--config-file", "missing"]));
+}
+
+#[test]
 fn settings_of_other_etcd_versions_are_accepted() {
     for (flag, has_warning) in [
         ("--logger=capnslog", true),

@@ -4,9 +4,11 @@
 
 use super::stop_signal;
 use std::{
-    env, io,
+    env,
+    ffi::OsStr,
+    io,
     os::unix::process::CommandExt as _,
-    path::{Path, PathBuf},
+    path::{self, Path, PathBuf},
     process::Command,
 };
 use sternpost_autojoin::Restart;
@@ -71,12 +73,45 @@ pub fn exec(restart: Restart, member: &Path) -> String {
 pub fn exec_with(variable: &str, value: &str) -> String {
     // `/proc/self/exe` is only the fallback: it still works after an upgrade has deleted the
     // binary, but it changes the process name.
-    let program = env::current_exe().ok().filter(|path| path.exists());
     let mut arguments = env::args_os();
-    let error = Command::new(program.unwrap_or_else(|| PathBuf::from("/proc/self/exe")))
-        .arg0(arguments.next().unwrap_or_default())
+    let name = arguments.next().unwrap_or_default();
+    let program = match env::current_exe().ok().filter(|path| path.exists()) {
+        Some(file) => as_started(file, &name, &env::var_os("PATH").unwrap_or_default()),
+        None => PathBuf::from("/proc/self/exe"),
+    };
+    let error = Command::new(program)
+        .arg0(name)
         .args(arguments)
         .env(variable, value)
         .exec();
     format!("can't restart the program: {error}")
+}
+
+/// The link by which `file` was started as `name`, if it still leads there, or else `file`. The
+/// kernel takes the process name from this path, and `pgrep etcd` looks at that name.
+fn as_started(file: PathBuf, name: &OsStr, search_path: &OsStr) -> PathBuf {
+    let dirs = env::split_paths(search_path).chain([PathBuf::from(".")]);
+    dirs.filter_map(|dir| path::absolute(dir.join(name)).ok())
+        .find(|link| link.canonicalize().is_ok_and(|target| target == file))
+        .unwrap_or(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{fs, os::unix::fs::symlink};
+
+    #[test]
+    fn a_restart_uses_a_link_only_while_it_leads_to_this_program() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().canonicalize().unwrap();
+        let [file, other, link] = ["sternpost", "other", "etcd"].map(|name| dir.join(name));
+        fs::write(&file, "").unwrap();
+        fs::write(&other, "").unwrap();
+        symlink(&file, &link).unwrap();
+        let by_name = |file| as_started(file, "etcd".as_ref(), dir.as_os_str());
+        assert_eq!(by_name(file.clone()), link);
+        assert_eq!(as_started(file, link.as_os_str(), "".as_ref()), link);
+        assert_eq!(by_name(other.clone()), other);
+    }
 }

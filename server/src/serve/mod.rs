@@ -50,7 +50,9 @@ use tokio::signal::unix::SignalKind;
 /// Runs a server and returns its exit code. After a shutdown on a signal, the process re-raises
 /// that signal, as etcd does.
 pub fn run(program: &str, arguments: &[String]) -> i32 {
-    if let Some((variable, value)) = allocator::missing_variable() {
+    if let Some((variable, value)) = allocator::missing_variable()
+        && !sternpost_config::only_prints(arguments)
+    {
         let error = restart::exec_with(variable, &value);
         eprintln!("{error}; to stay within ulimit, set {variable}={value}");
     }
