@@ -92,6 +92,13 @@ impl Directory {
         })
     }
 
+    /// Whether its member is the only voter, whose entries are committed once they are logged.
+    pub fn is_of_only_voter(&self) -> bool {
+        let members = self.data().state.iter().flat_map(|it| it.view.members());
+        let voters = members.filter(|it| !it.1.is_learner).map(|it| it.0.0);
+        voters.eq([self.identity().member_id])
+    }
+
     /// Fails if the state may combine the store of one cluster with the log of another.
     pub fn check_log_is_related(&self) -> anyhow::Result<()> {
         let owner = self.identity().member_id;

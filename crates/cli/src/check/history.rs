@@ -63,6 +63,7 @@ impl History {
         let point = other.committed;
         self.last.index >= point.index
             && self.last.revision >= point.revision
+            && !self.has_other_digest(other)
             && !self.has_other_changes(other, point.revision)
     }
 
@@ -84,6 +85,12 @@ impl History {
             (None, _) if other.contradicts(own) => own.index > other.committed.index,
             (None, _) => own.index >= theirs.index,
         }
+    }
+
+    /// Whether this copy had another state at the last entry of `other`, if that is committed.
+    /// Earlier digests may be from a takeover, and differ between members.
+    fn has_other_digest(&self, other: &Self) -> bool {
+        other.points.last() == Some(&other.committed) && self.contradicts(other.committed)
     }
 
     fn contradicts(&self, point: StatePoint) -> bool {
@@ -194,6 +201,20 @@ mod tests {
         ] {
             assert!(newer.contains(&older) && !older.contains(&newer), "{case}");
         }
+    }
+
+    #[test]
+    fn a_fork_without_revisions_shows_in_the_digests() {
+        let (one, mut other) = (log(&[1, 1], 2), log(&[1, 1, 1], 3));
+        other.points[1].digest = 9;
+        assert!(!one.contains(&other) && !other.contains(&one));
+    }
+
+    #[test]
+    fn digests_from_before_the_end_of_a_takeover_may_differ() {
+        let (older, mut newer) = (log(&[1, 1], 1), log(&[1, 1, 1], 3));
+        newer.points[0].digest = 9;
+        assert!(newer.contains(&older));
     }
 
     #[test]

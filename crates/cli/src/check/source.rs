@@ -41,7 +41,10 @@ impl<'a> Source<'a> {
                 lineage: lineage::of(view.lineage(), cluster_id),
                 term: Some(view.applied()?.term),
                 last: view.point(),
-                committed: state.committed,
+                committed: match directory.is_of_only_voter() {
+                    true => view.point(),
+                    false => state.committed,
+                },
                 points: points.copied().collect(),
                 view: Some(view.clone()),
             },
