@@ -8,6 +8,7 @@ mod directories;
 mod disasters;
 mod hosts;
 mod operator;
+mod page;
 mod site;
 mod steps;
 mod world;

@@ -1,0 +1,110 @@
+//! Runs the commands of `docs/operating/cluster-down.md`, with the names, addresses and paths of a
+//! site in place of the page's.
+
+use super::site::Site;
+use std::fs;
+use sternpost_conformance::{binaries, command::ToolOutput};
+
+#[test]
+fn the_page_recovers_from_a_lost_majority() {
+    let mut site = stopped_site();
+    site.shell("rm -r volume1/* volume2/*");
+    let own = command(&site, "Without copying", "sternpost check DATA-DIR --write");
+    let table = run(&site, &own).answer;
+    for column in ["TIMELINE", "TERM", "APPLIED"] {
+        assert!(table.contains(column), "{table}");
+    }
+    let alone = command(
+        &site,
+        "Without copying",
+        "sternpost check DATA-DIR --backup",
+    );
+    let printed = run(&site, &alone).errors;
+    assert!(printed.contains("sternpost snapshot restore"), "{printed}");
+
+    let all = command(&site, "A majority is lost", "sternpost check /mnt");
+    site.follow(&run(&site, &all).errors);
+    assert_is_recovered(&mut site);
+}
+
+#[test]
+fn the_page_recovers_from_the_loss_of_all_data() {
+    let mut site = stopped_site();
+    site.shell("rm -r volume*");
+    let list = command(&site, "All data is lost", "sternpost backup list");
+    let listed = run(&site, &list);
+    assert!(listed.errors.contains("restorable"), "{listed:?}");
+
+    let first = command(&site, "All data is lost", "sternpost snapshot restore");
+    let printed = run(&site, &first).errors;
+    let flag = |name: &str| {
+        let mut words = printed.split_whitespace().skip_while(|it| *it != name);
+        format!("{name} {}", words.nth(1).expect(&printed))
+    };
+    let (point, bump) = (flag("--at-point"), flag("--bump-revision"));
+    let same_state = format!("{point} {bump} --mark-compacted");
+    let own = |nth: usize| {
+        [
+            format!("--name m{nth}"),
+            format!("--data-dir volume{nth}"),
+            format!("-peer-urls {}", site.hosts.peer_urls(nth..nth + 1)),
+        ]
+    };
+    for nth in 1..3 {
+        let line = first.replace("--raise-revision", &same_state);
+        let changes = own(0).into_iter().zip(own(nth));
+        let line = changes.fold(line, |line, (from, to)| line.replace(&from, &to));
+        run(&site, &line);
+    }
+    site.start_all();
+    assert_is_recovered(&mut site);
+}
+
+/// Three killed members with one key, and a backup of it.
+fn stopped_site() -> Site {
+    let mut site = Site::new(3);
+    site.start_all();
+    site.write(0);
+    let endpoint = site.hosts.endpoint(0);
+    let save = format!("sternpost backup save --url backups --endpoints {endpoint}");
+    run(&site, &save);
+    site.members.clone().for_each(|nth| site.hosts.kill(nth));
+    site
+}
+
+/// All members are one cluster with the old key, and with a raised revision.
+fn assert_is_recovered(site: &mut Site) {
+    site.write(0);
+    assert!(site.revision > 1_000_000_000, "{}", site.revision);
+    site.members.clone().for_each(|nth| site.assert_keys(nth));
+}
+
+/// The first command after a heading that begins with `start`, in a block or in the text.
+fn command(site: &Site, heading: &str, start: &str) -> String {
+    let page = binaries::root().join("docs/operating/cluster-down.md");
+    let page = fs::read_to_string(page).expect("the page exists");
+    let (_, section) = page.split_once(&format!("# {heading}")).expect(heading);
+    let mut code = section
+        .split('`')
+        .map(|it| it.trim_start_matches("sh\n").trim());
+    let mut line = code
+        .find(|it| it.starts_with(start))
+        .expect(start)
+        .to_owned();
+    for nth in 0..3 {
+        line = line
+            .replace(&format!("/mnt/m{}", nth + 1), &format!("volume{nth}"))
+            .replace(&format!("m{}", nth + 1), &format!("m{nth}"))
+            .replace(&format!("10.0.0.{}", nth + 1), &site.hosts.host(nth));
+    }
+    line.replace("s3://backups/etcd", "backups")
+        .replace("URL", "backups")
+        .replace("/var/lib/etcd", "volume0")
+        .replace("DATA-DIR", "volume0")
+}
+
+fn run(site: &Site, line: &str) -> ToolOutput {
+    let output = site.shell(line);
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    output
+}
