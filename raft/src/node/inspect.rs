@@ -6,14 +6,17 @@
 use super::data;
 use crate::{
     apply::unawaited_entry,
-    types::{Identity, LogId, OpenError, log_id},
+    types::{Entry, EntryPayload, Identity, LogId, OpenError, codec, log_id},
     wal::{files::Directory, recover::recover, salvage::SalvagedLog},
 };
+use prost::Message as _;
 use std::{
+    collections::BTreeMap,
     ops::{ControlFlow, Range},
     path::Path,
     sync::Arc,
 };
+use sternpost_proto::internal::command::Verb;
 use sternpost_storage::{
     Fault, LogMark, ReadView, StatePoint, StorageOptions, layout,
     offline::{self, CheckedStore, Replay},
@@ -41,6 +44,19 @@ pub struct NewestState {
     pub committed: StatePoint,
     /// The number of events in the history; 0 if the store is damaged.
     pub events: u64,
+    /// The last entries that led to `view`, by index, if all members have them in the same form.
+    pub entries: BTreeMap<u64, Fingerprint>,
+}
+
+/// Tells a log entry from the others that may have been written at its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    /// The term of the entry.
+    pub term: u64,
+    /// The CRC-32C of the entry. Each command has a random ID.
+    pub checksum: u32,
+    /// Whether it is a command, and neither a membership nor a leader's first entry.
+    pub is_command: bool,
 }
 
 /// Reads the log in `wal` and the store, unless that doesn't exist. Calls `progress` with the size of
@@ -140,12 +156,37 @@ fn replay(
             committed = replay.points.last().copied();
         }
     }
-    Ok(replay.applied().map(|_| NewestState {
-        points: std::mem::take(&mut replay.points),
+    let (points, added) = (std::mem::take(&mut replay.points), replay.events);
+    let last = replay.applied().map(|it| log_id(it.term, it.index));
+    let view = replay.finish();
+    let comparable = last.filter(|_| view.digest_is_comparable());
+    Ok(last.map(|_| NewestState {
+        view,
+        points,
         committed: committed.unwrap_or_default(),
-        events: events + replay.events,
-        view: replay.finish(),
+        events: events + added,
+        entries: fingerprints(log.entries_back_from(comparable)),
     }))
+}
+
+/// Leaves out the entries whose form may differ between members: each writes entry 0 itself, and
+/// those before a `DigestBase` may have been translated from etcd's.
+fn fingerprints(newest_first: impl Iterator<Item = Entry>) -> BTreeMap<u64, Fingerprint> {
+    let is_digest_base = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(data) => data
+            .command()
+            .is_ok_and(|it| matches!(it.verb, Some(Verb::DigestBase(_)))),
+        _ => false,
+    };
+    let fingerprint = |entry: &Entry| Fingerprint {
+        term: entry.log_id.leader_id.term,
+        checksum: crc32c::crc32c(&codec::entry_to_message(entry).encode_to_vec()),
+        is_command: matches!(entry.payload, EntryPayload::Normal(_)),
+    };
+    newest_first
+        .take_while(|it| it.log_id.index > 0 && !is_digest_base(it))
+        .map(|it| (it.log_id.index, fingerprint(&it)))
+        .collect()
 }
 
 /// A restore reads only the history and the leases, and builds the indexes again.
@@ -154,4 +195,30 @@ fn is_restorable(view: &Arc<ReadView>) -> bool {
         .history_rows()
         .step(&mut |_, _| ControlFlow::Continue(()));
     history.is_ok() && view.leases().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Data;
+    use sternpost_proto::internal::{Command, DigestBase};
+
+    fn entry(index: u64, verb: Option<Verb>) -> Entry {
+        let command = Command {
+            verb,
+            ..Command::default()
+        };
+        Entry {
+            log_id: log_id(1, index),
+            payload: EntryPayload::Normal(Data::propose(command).unwrap()),
+        }
+    }
+
+    #[test]
+    fn entries_that_members_may_encode_differently_have_no_fingerprint() {
+        let indexes = |log: [Entry; 3]| Vec::from_iter(fingerprints(log.into_iter()).into_keys());
+        assert_eq!(indexes([2, 1, 0].map(|index| entry(index, None))), [1, 2]);
+        let base = entry(2, Some(Verb::DigestBase(DigestBase::default())));
+        assert_eq!(indexes([entry(3, None), base, entry(1, None)]), [3]);
+    }
 }

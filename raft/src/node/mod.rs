@@ -37,7 +37,7 @@ pub use self::{
     force::purge_log,
     handle::{NodeStatus, Prepared, RaftNode},
     initial_cluster::InitialCluster,
-    inspect::{Inspected, NewestState, inspect},
+    inspect::{Fingerprint, Inspected, NewestState, inspect},
     log_builder::LogBuilder,
     options::NodeOptions,
     reader::LogReader,

@@ -89,6 +89,15 @@ impl SalvagedLog {
         .fuse()
     }
 
+    /// The entry `last`, and those that are known to precede it, newest first.
+    pub fn entries_back_from(&self, last: Option<LogId>) -> impl Iterator<Item = Entry> {
+        let find = move |id: Option<LogId>| {
+            let found = self.entries.get(&id?.index);
+            found.filter(|it| Some(it.id) == id)
+        };
+        std::iter::successors(find(last), move |it| find(it.follows)).map_while(Located::read)
+    }
+
     /// Reads the records of a segment. `end` is their end, if the next segment tells it.
     fn scan(&mut self, file: &Arc<dyn File>, header: &Header, end: Option<u64>) -> io::Result<()> {
         self.set_last(header.marks.last);

@@ -147,6 +147,48 @@ fn check_sees_a_fork_although_the_older_copy_has_compacted_it() {
 }
 
 #[test]
+fn check_sees_a_fork_that_changed_no_key() {
+    let mut site = Site::new(1);
+    let add_roles = |site: &Site, roles: &[&str]| {
+        site.read(0);
+        let endpoint = site.hosts.endpoint(0);
+        for role in roles {
+            let added = site.shell(&format!(
+                "etcdctl role add {role} --endpoints {endpoint} --dial-timeout 60s --command-timeout 60s"
+            ));
+            assert_eq!(added.code, 0, "{added:?}");
+        }
+    };
+    let continue_base = |site: &mut Site, name: &str, roles: &[&str]| {
+        site.hosts.put_volume(0, &site.hosts.path("base"));
+        site.start_all();
+        add_roles(site, roles);
+        site.hosts.stop(0);
+        site.shell(&format!("mv volume0 {name}"));
+    };
+    site.start_all();
+    site.write(0);
+    site.hosts.copy_volume(0, &site.hosts.path("base"));
+    // Its log doesn't say yet that the last entry is committed.
+    add_roles(&site, &["a"]);
+    site.hosts.kill(0);
+    site.shell("mv volume0 killed");
+    // Both elect themselves in the same term.
+    continue_base(&mut site, "short", &["b"]);
+    continue_base(&mut site, "long", &["c", "d"]);
+    site.flags.push("--force-new-cluster".to_owned());
+    continue_base(&mut site, "forced", &["e"]);
+    for pair in ["killed long", "short long", "short forced"] {
+        let line = format!("sternpost check {pair}");
+        says(&site, &line, "several histories");
+    }
+    for newer in ["killed", "long", "forced"] {
+        let line = format!("sternpost check base {newer}");
+        says(&site, &line, &format!("newest data is in {newer}"));
+    }
+}
+
+#[test]
 fn check_continues_one_store_with_the_log_of_another_directory() {
     let mut site = Site::new(1);
     site.start_all();

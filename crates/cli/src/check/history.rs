@@ -1,15 +1,18 @@
 //! Decides whether one copy of a cluster's data has all acknowledged writes of another.
 //!
 //! Revisions alone can't decide that. A deposed leader may have logged more writes than were ever
-//! acknowledged, and two histories use the same revisions for different writes.
+//! acknowledged, two histories use the same revisions for different writes, and only keys have
+//! revisions. So the log entries are compared. Where the logs are purged or lost, the digests and
+//! the changes of keys may still show a difference.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     ops::{ControlFlow, RangeInclusive},
     sync::Arc,
 };
 use sternpost_backup::lineage::Branch;
+use sternpost_raft::Fingerprint;
 use sternpost_storage::{ReadView, StatePoint};
 
 /// The changes of this many revisions are compared between two directories.
@@ -29,6 +32,8 @@ pub struct History {
     pub committed: StatePoint,
     /// The last states, if other members compute the same digests for them.
     pub points: Vec<StatePoint>,
+    /// The last log entries of a directory, by index.
+    pub entries: BTreeMap<u64, Fingerprint>,
     /// The newest state of a directory.
     pub view: Option<Arc<ReadView>>,
 }
@@ -45,13 +50,17 @@ impl History {
             return self.continues(other);
         }
         let revision = other.last.revision;
-        if let Some(shared) = self.shared_with(other.timeline()) {
-            return revision <= shared && !self.has_other_changes(other, revision);
+        if let Some(branch) = self.branch_from(other.timeline()) {
+            return revision <= branch.parent_revision
+                && !self.lacks_commands_after(branch, other)
+                && !self.has_other_changes(other, revision);
         }
         // A restored cluster serves no client before it has drawn its timeline.
         let is_unused = other.view.as_ref().is_some_and(|it| it.is_new_cluster());
         let has_its_origin = match &other.lineage[..] {
-            [own, parent, ..] => self.shared_with(parent.timeline) >= Some(own.parent_revision),
+            [own, parent, ..] => self
+                .branch_from(parent.timeline)
+                .is_some_and(|it| it.parent_revision >= own.parent_revision),
             _ => self.cluster_id == other.cluster_id,
         };
         (is_unused && has_its_origin && self.last.revision >= revision)
@@ -63,6 +72,7 @@ impl History {
         let point = other.committed;
         self.last.index >= point.index
             && self.last.revision >= point.revision
+            && !self.has_other_entries(other)
             && !self.has_other_digest(other)
             && !self.has_other_changes(other, point.revision)
     }
@@ -99,13 +109,31 @@ impl History {
             .any(|it| it.index == point.index && !it.has_state_of(point))
     }
 
-    /// The revision at which this history has left a timeline, if that is an ancestor.
-    fn shared_with(&self, timeline: u64) -> Option<i64> {
+    /// Whether this log differs from `other` in a way that no later leader explains: that replaces
+    /// only uncommitted entries, and only those of another term.
+    fn has_other_entries(&self, other: &Self) -> bool {
+        other.entries.iter().any(|(index, theirs)| {
+            let own = self.entries.get(index).filter(|own| *own != theirs);
+            own.is_some_and(|own| own.term == theirs.term || *index <= other.committed.index)
+        })
+    }
+
+    /// Whether `parent` has committed further commands after this history had left it.
+    fn lacks_commands_after(&self, branch: &Branch, parent: &Self) -> bool {
+        let later = parent.entries.range(..=parent.committed.index).rev();
+        branch.parent_index > 0
+            && later
+                .take_while(|(index, _)| **index > branch.parent_index)
+                .any(|(index, it)| it.is_command && self.entries.get(index) != Some(it))
+    }
+
+    /// Where this history has left a timeline, if that is an ancestor.
+    fn branch_from(&self, timeline: u64) -> Option<&Branch> {
         let branch = self
             .lineage
             .windows(2)
             .find(|it| it[1].timeline == timeline)?;
-        Some(branch[0].parent_revision)
+        Some(&branch[0])
     }
 
     /// Whether either copy has a change at or shortly before `revision` that the other never made.
@@ -175,6 +203,28 @@ mod tests {
         }
     }
 
+    /// A stopped member whose entries change no key: a term, and the ID of a command or 0.
+    fn stopped(entries: &[(u64, u32)], committed: u64) -> History {
+        let fingerprint = |&(term, checksum): &(u64, u32)| Fingerprint {
+            term,
+            checksum,
+            is_command: checksum > 0,
+        };
+        let point = |index| StatePoint {
+            index,
+            revision: 2,
+            digest: 0,
+        };
+        History {
+            lineage: lineage::of(&[], 7),
+            term: entries.last().map(|it| it.0),
+            last: point(entries.len() as u64),
+            committed: point(committed),
+            entries: (1..).zip(entries.iter().map(fingerprint)).collect(),
+            ..History::default()
+        }
+    }
+
     fn restored_at(parent_revision: i64) -> History {
         let mut history = log(&[1; 9], 9);
         history.lineage.insert(
@@ -200,6 +250,50 @@ mod tests {
             ("a restore", restored_at(3), log(&[1, 1], 2)),
         ] {
             assert!(newer.contains(&older) && !older.contains(&newer), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_leader_replaces_only_uncommitted_entries_of_other_terms() {
+        let older = |committed| stopped(&[(1, 1), (1, 2)], committed);
+        let newer = |second| stopped(&[(1, 1), second, (2, 4)], 3);
+        let mut purged = newer((1, 3));
+        purged.entries.retain(|index, _| *index > 2);
+        for (case, newer, older, contains) in [
+            ("a late follower", newer((1, 2)), older(2), true),
+            ("a deposed leader", newer((2, 3)), older(1), true),
+            ("no overlap", purged, older(2), true),
+            ("a committed entry", newer((2, 3)), older(2), false),
+            ("the same term", newer((1, 3)), older(1), false),
+        ] {
+            assert_eq!(newer.contains(&older), contains, "{case}");
+            assert!(!older.contains(&newer), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_new_timeline_lacks_the_later_commands_of_its_parent() {
+        let branched = |parent_index| {
+            let mut history = stopped(&[(1, 1), (1, 2)], 2);
+            let branch = Branch {
+                timeline: 8,
+                parent_index,
+                parent_revision: 2,
+                ..Branch::default()
+            };
+            history.lineage.insert(0, branch);
+            history
+        };
+        for (case, parent_index, second, committed, contains) in [
+            ("a later command", 1, 3, 2, false),
+            ("an uncommitted command", 1, 3, 1, true),
+            ("an election", 1, 0, 2, true),
+            ("a command of both", 1, 2, 2, true),
+            ("an earlier command", 2, 3, 2, true),
+            ("an unknown index", 0, 3, 2, true),
+        ] {
+            let parent = stopped(&[(1, 1), (1, second)], committed);
+            assert_eq!(branched(parent_index).contains(&parent), contains, "{case}");
         }
     }
 

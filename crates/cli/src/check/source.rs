@@ -46,6 +46,7 @@ impl<'a> Source<'a> {
                     false => state.committed,
                 },
                 points: points.copied().collect(),
+                entries: state.entries.clone(),
                 view: Some(view.clone()),
             },
             for_check: words("--wal-dir"),

@@ -238,3 +238,20 @@ fn a_lost_truncation_never_joins_two_histories() {
     assert_eq!(log.salvaged(None), [log_id(1, 0), log_id(1, 1)]);
     assert_eq!(log.salvaged(Some(log_id(2, 1))), [log_id(2, 2)]);
 }
+
+#[test]
+fn the_entries_that_a_snapshot_has_replaced_precede_nothing() {
+    let mut log = TestLog::new();
+    log.append(0);
+    log.append(1);
+    let back_from = |log: &TestLog, last| -> Vec<LogId> {
+        let log = SalvagedLog::read(&log.files).unwrap();
+        let entries = log.entries_back_from(Some(last));
+        entries.map(|it| it.log_id).collect()
+    };
+    assert_eq!(back_from(&log, log_id(1, 1)), [log_id(1, 1), log_id(1, 0)]);
+    assert_eq!(back_from(&log, log_id(2, 1)), []);
+    log.change(Op::Purge(log_id(2, 1)));
+    log.change(Op::Append(log_id(2, 2)));
+    assert_eq!(back_from(&log, log_id(2, 2)), [log_id(2, 2)]);
+}
