@@ -5,7 +5,7 @@ use crate::budget::{Check, Limit};
 use crate::cost::Cost;
 use crate::options::Options;
 use crate::report::Section;
-use crate::requests::{get, is_at, operations, put};
+use crate::requests::{get, put, update};
 use crate::stats::Latencies;
 use crate::workloads::Sample;
 use crate::{chart, load};
@@ -19,7 +19,6 @@ use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::tls::pki::Pki;
 use sternpost_conformance::usage;
-use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -221,16 +220,7 @@ impl Worker {
             Work::Get => assert_eq!(kv.range(get(any)).await?.get_ref().count, 1),
             Work::Update => {
                 let write = put(self.key.clone(), value(&mut self.random));
-                let update = pb::TxnRequest {
-                    compare: vec![is_at(self.key.clone(), self.revision)],
-                    success: operations([Request::RequestPut(write)]),
-                    failure: operations([Request::RequestRange(get(self.key.clone()))]),
-                };
-                let answer = kv.txn(update).await?.into_inner();
-                self.revision = match &answer.responses[0].response {
-                    Some(Response::ResponseRange(found)) => found.kvs[0].mod_revision,
-                    _ => answer.header.expect("it has a header").revision,
-                };
+                update(&mut self.client, write, &mut self.revision).await?;
             }
         }
         Ok(())

@@ -15,12 +15,14 @@ mod api_server;
 mod archive;
 mod benchmark_tool;
 mod budget;
+mod capped;
 mod catch_up;
 mod chart;
 mod cluster;
 mod connection_load;
 mod console;
 mod cost;
+mod failover;
 mod floods;
 mod hot_keys;
 mod housekeeping;
@@ -102,6 +104,8 @@ fn main() -> ExitCode {
 /// Runs the selected sections.
 fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("cluster", || cluster::section(options));
+    run.asynchronous("failover", || failover::section(options));
+    run.asynchronous("capped", || capped::section(options));
     run.asynchronous("hot-keys", || hot_keys::section(options));
     run.asynchronous("watch-progress", || watch_progress::section(options));
     run.asynchronous("same-limit", || same_limit::section(options));

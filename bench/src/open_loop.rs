@@ -1,10 +1,13 @@
-//! Open-loop load: sends puts or ranges at a fixed rate, even if the responses are slow.
+//! Open-loop load: sends writes or ranges at a fixed rate, even if the responses are slow.
 //!
 //! A client that waits for a response before it sends the next put hides a stall, because it sends
 //! less during the stall. Here each put has a time at which it is due, and its latency counts from
 //! that time.
 
+use crate::requests::update;
 use crate::stats::Latencies;
+use bytes::Bytes;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -29,6 +32,9 @@ const ETCD_QUIET_WINDOW_MAX: Duration = Duration::from_secs(5);
 pub enum Calls {
     /// Creates the put with a given number.
     Puts(Make),
+    /// Sends these puts as Kubernetes' updates, and repeats an update after a conflict. The map has
+    /// the last known revision of each key.
+    Updates(Make, Arc<Mutex<HashMap<Bytes, i64>>>),
     /// Range requests. The first field builds a request from the call's number. The second is the
     /// key count that every response must report.
     Ranges(Arc<dyn Fn(u64) -> pb::RangeRequest + Send + Sync>, i64),
@@ -38,6 +44,13 @@ impl Calls {
     async fn send(&self, client: &mut Client, number: u64) -> Result<(), Status> {
         match self {
             Self::Puts(make) => client.kv.put(make(number)).await.map(drop),
+            Self::Updates(make, known) => {
+                let (write, known) = (make(number), || known.lock().expect("no holder panics"));
+                let mut revision = known().get(&write.key).copied().unwrap_or(0);
+                while !update(client, write.clone(), &mut revision).await? {}
+                known().insert(write.key, revision);
+                Ok(())
+            }
             Self::Ranges(make, count) => {
                 let found = client.kv.range(make(number)).await?.into_inner().count;
                 let wrong = || Status::data_loss(format!("{found} keys instead of {count}"));
@@ -159,11 +172,16 @@ impl OpenLoopLoad {
         }
     }
 
+    /// Starts no further calls, and returns how many calls there were.
+    pub fn stop(&mut self) -> u64 {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        let thread = self.thread.take().expect("it is stopped once");
+        thread.join().expect("the sender never panics")
+    }
+
     /// Stops the load, waits until all calls are answered, and returns how many calls there were.
     pub async fn finish(mut self) -> u64 {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        let thread = self.thread.take().expect("it is finished once");
-        let sent = thread.join().expect("the sender never panics");
+        let sent = self.stop();
         let _all = self.window(self.start, self.due(sent)).await;
         sent
     }

@@ -7,10 +7,11 @@ use sternpost_proto::etcdserverpb::{
     self as pb,
     compare::{CompareTarget, TargetUnion},
     request_op::Request,
+    response_op::Response,
     watch_request::RequestUnion,
 };
 use tokio::sync::mpsc;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 /// A put without a lease.
 pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> pb::PutRequest {
@@ -53,6 +54,26 @@ pub fn is_at(key: Bytes, revision: i64) -> pb::Compare {
         target_union: Some(TargetUnion::ModRevision(revision)),
         ..Default::default()
     }
+}
+
+/// Kubernetes' conditional write: applies `write` if its key was last written at `revision`. Returns
+/// whether it did, and sets `revision` to the key's current one.
+pub async fn update(
+    client: &mut Client,
+    write: pb::PutRequest,
+    revision: &mut i64,
+) -> Result<bool, Status> {
+    let request = pb::TxnRequest {
+        compare: vec![is_at(write.key.clone(), *revision)],
+        failure: operations([Request::RequestRange(get(write.key.clone()))]),
+        success: operations([Request::RequestPut(write)]),
+    };
+    let answer = client.kv.txn(request).await?.into_inner();
+    *revision = match &answer.responses[0].response {
+        Some(Response::ResponseRange(found)) => found.kvs[0].mod_revision,
+        _ => answer.header.expect("it has a header").revision,
+    };
+    Ok(answer.succeeded)
 }
 
 /// An open watch stream.

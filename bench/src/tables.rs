@@ -13,6 +13,8 @@ pub const MAIN: Table = Table {
     name: "main",
     sections: &[
         "cluster",
+        "failover",
+        "capped",
         "hot-keys",
         "watch-progress",
         "same-limit",
