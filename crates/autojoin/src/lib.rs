@@ -10,7 +10,7 @@
 //!   and the intended size (`size`), and makes the change that `sternpost_raft::roster` selects.
 //! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
 //! - `standing` decides whether a member may vote and act for the cluster, which [`Readiness`]
-//!   reports. Its `assessor` looks for stale data (`sole_voter`), a copy of another member's data
+//!   reports. Its `assessor` looks for older data (`sole_voter`), a copy of another member's data
 //!   (`original`) and a second cluster (`conflict`).
 //! - Pods of other releases are ignored (`scope`).
 //! - A rolling restart can turn on peer TLS (`tls_rollout`).

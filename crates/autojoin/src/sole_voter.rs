@@ -1,4 +1,4 @@
-//! Checks whether a member that restarts as the only voter in its member list has stale data from
+//! Checks whether a member that restarts as the only voter in its member list has older data from
 //! before the cluster grew.
 //!
 //! Raft can't detect this, because such a member knows no other voter to ask. It elects itself,

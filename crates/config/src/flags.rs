@@ -276,7 +276,7 @@ flags! {
     sternpost_cluster_size: u64 as Uint = "3" => Supported;
     /// Kubernetes StatefulSet whose replica count overrides --sternpost-cluster-size. Not in etcd.
     sternpost_statefulset: String as Text = "" => Supported;
-    /// With --sternpost-join, replace members that have lost or stale data. Not in etcd.
+    /// With --sternpost-join, replace members that have lost or older data. Not in etcd.
     sternpost_replace_lost_members: bool as Bool = "false" => Supported;
     /// With --sternpost-join, let a rolling restart turn on peer TLS: a member that is listed with an http:// URL also accepts plaintext, until all members have TLS. Not in etcd.
     sternpost_peer_tls_rollout: bool as Bool = "false" => Supported;

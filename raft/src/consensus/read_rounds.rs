@@ -187,7 +187,7 @@ impl ReadRounds {
         let Some(Link { channel, .. }) = link else {
             return Err(ReadIndexError::LeaderChanged);
         };
-        // Before the startup check, the vote may be that of a stale copy.
+        // Before the startup check, the vote may be that of an older copy.
         let vote = match self.permit.is_granted() {
             true => current_vote(&self.raft).await.ok(),
             false => None,

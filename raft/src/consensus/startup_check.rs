@@ -1,4 +1,4 @@
-//! Checks at startup whether this member's data is a stale copy, for example from a backup. Before
+//! Checks at startup whether this member's data is an older copy, for example from a backup. Before
 //! the member takes part in consensus, it asks the other voters for the last term and entry that it
 //! acknowledged to them.
 //!
@@ -16,7 +16,7 @@
 //! Once every voter has answered and none remembers the acknowledgements, the longest log has all
 //! writes that still exist. So a cluster serves again after all its machines were reverted.
 //!
-//! The responses also reveal a second kind of stale data, an outdated takeover: see
+//! The responses also reveal a second kind of older data, an outdated takeover: see
 //! [`TakeoverCheck`].
 
 use crate::{
@@ -117,7 +117,7 @@ impl StartupCheck {
         Some(())
     }
 
-    /// The check for data that is known to be a stale copy.
+    /// The check for data that is known to be an older copy.
     async fn catch_up_with_all(&self, voters: &mut [Voter], refusal: &str) -> Option<()> {
         tracing::warn!("startup check: waiting until all other voters answer, because {refusal}");
         let answers = join_all(voters.iter_mut().map(|voter| self.until_log(voter))).await;

@@ -55,7 +55,7 @@ impl RaftNode {
     }
 }
 
-/// Returns the refusal if an earlier run has found that this directory contains a stale copy of the
+/// Returns the refusal if an earlier run has found that this directory contains an older copy of the
 /// member's data. `--force-new-cluster` accepts such a copy and makes this member the only one.
 fn accept(
     options: &NodeOptions,

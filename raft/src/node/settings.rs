@@ -44,7 +44,7 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         purge_batch_size: PURGE_BATCH,
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         // openraft must not merge appends, because it would ignore their size (see
-        // `wal::admission`). The batcher merges proposals, and the log merges writes.
+        // `wal::append_window`). The batcher merges proposals, and the log merges writes.
         api_batch_capacity: Some(1),
         max_append_entries: Some(1),
         state_machine_channel_size: Some(APPLIES_MAX),

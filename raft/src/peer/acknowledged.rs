@@ -41,7 +41,7 @@ impl Acknowledgements {
         });
     }
 
-    /// Sets whether `member` is running on a stale copy of its data.
+    /// Sets whether `member` is running on an older copy of its data.
     pub(super) fn set_lost_data(&self, member: u64, has_lost_data: bool) {
         self.update(member, |known| known.has_lost_data = has_lost_data);
     }

@@ -252,7 +252,7 @@ impl Endpoint {
         ))
     }
 
-    /// Holds back the requests until the startup check for stale data lets this member take part in
+    /// Holds back the requests until the startup check for older data lets this member take part in
     /// consensus.
     fn once_cleared(
         &self,
@@ -268,7 +268,7 @@ impl Endpoint {
     }
 
     /// Handles one heartbeat. The heartbeat names the last entry that this member has acknowledged
-    /// to the leader. If the log lacks that entry, this member's data is a stale copy.
+    /// to the leader. If the log lacks that entry, this member's data is an older copy.
     pub async fn append_one(
         &self,
         caller: &Caller,

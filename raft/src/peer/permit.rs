@@ -1,6 +1,6 @@
 //! The permission to take part in consensus.
 //!
-//! At startup, this member's data may be a stale copy from a backup. Such a copy lacks votes that
+//! At startup, this member's data may be an older copy from a backup. Such a copy lacks votes that
 //! the member cast, and entries that other members rely on. So the member must not vote or
 //! acknowledge anything until the other members have reported what it acknowledged earlier.
 //! `consensus::startup_check` asks them. Until then, votes and acknowledgements wait here.
@@ -24,7 +24,7 @@ enum Phase {
     Cleared,
     /// All voters have answered, and none reported an acknowledgement that this member has lost.
     Settled,
-    /// The data is a stale copy, so this member stops.
+    /// The data is an older copy, so this member stops.
     Refused,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct ConsensusPermit {
     /// Running voters whose log was longer than this member's in their first response, each with
     /// its last entry at that time.
     ahead: Mutex<BTreeMap<u64, LogId>>,
-    /// Set while the data is marked as a stale copy by an earlier run.
+    /// Set while the data is marked as an older copy by an earlier run.
     earlier_refusal: Mutex<Option<String>>,
     place: DataLocation,
     faults: FaultReporter,
@@ -124,7 +124,7 @@ impl ConsensusPermit {
         Err(self.refuse(own, acknowledged))
     }
 
-    /// Stops this member, because its data is a stale copy.
+    /// Stops this member, because its data is an older copy.
     pub(super) fn refuse(&self, own: Acknowledged, acknowledged: Acknowledged) -> PeerError {
         self.phase.send_replace(Phase::Refused);
         self.stop(self.place.mark_stale(own, acknowledged))

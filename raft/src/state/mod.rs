@@ -5,7 +5,7 @@
 //! - `position`: the last applied entry, and the last flushed one.
 //! - `snapshots`: the snapshots that openraft sends and installs. `log_pins` keeps the log entries
 //!   that a snapshot's receiver will need. `slot` admits one incoming transfer at a time.
-//! - `older_copy`: refuses a directory that contains a stale copy of the member's data.
+//! - `older_copy`: refuses a directory that contains an older copy of the member's data.
 
 mod log_pins;
 mod older_copy;

@@ -1,7 +1,6 @@
-//! Refuses a data directory that contains a stale copy of its member's data. Messages and
-//! identifiers call this an "older copy".
+//! Refuses a data directory that contains an older copy of its member's data.
 //!
-//! When a node detects a stale copy, it writes a marker file (the note) and exits. The note contains
+//! When a node detects an older copy, it writes a marker file (the note) and exits. The note contains
 //! the member's ID, and the term and entry that the member had acknowledged. It is removed if a later
 //! start finds that the log reaches that term and entry, which means that the newer data was
 //! restored, or that the directory belongs to another member. Otherwise the member stays out of

@@ -164,7 +164,7 @@ fn a_stale_copy_of_a_segment() {
         let mut tried = 0;
         for (name, bytes) in copies {
             let whole = files.read(&name);
-            // A stale copy of the last segment can't be detected: it looks as if the later records
+            // An older copy of the last segment can't be detected: it looks as if the later records
             // had never been written.
             let is_last = Some(&name) == names.last();
             let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();

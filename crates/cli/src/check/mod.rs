@@ -22,9 +22,6 @@ use sternpost_backup::{Keys, Location, lineage};
 use sternpost_datadir::inventory::{Holding, Inventory, check_vacant};
 use sternpost_storage::layout;
 
-/// The doctor's advice about a stopped member.
-pub const ADVICE: &str = "Run `sternpost check DATA-DIR`, which prints the commands that replace or restore this member.";
-
 /// Verify stopped members, and find the newest data among them and the backups
 ///
 /// Reads each raft log and store completely, and changes nothing. The revision includes the writes

@@ -126,21 +126,17 @@ impl Doctor {
         let mut findings = Vec::from_iter(
             disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.inventory.wal)),
         );
-        let advised = |finding| Finding {
-            advice: check::ADVICE.to_owned(),
-            ..finding
-        };
         for (error, cause) in stopped.data().damage.iter().zip(stopped.damage()) {
             if let OpenError::LogNotFound(_) = error {
                 anyhow::bail!(cause);
             }
-            findings.push(advised(Check::DamagedDirectory.at(&name, &cause)));
+            findings.push(Check::DamagedDirectory.at(&name, &cause));
         }
         if stopped.inventory.is_marked(Marker::OlderCopy) {
-            findings.push(advised(Check::OlderCopy.at(
+            findings.push(Check::OlderCopy.at(
                 &name,
                 "The data is an older copy: it lacks writes that the member had acknowledged.",
-            )));
+            ));
         }
         Ok(Diagnosis {
             checked: vec![name],
