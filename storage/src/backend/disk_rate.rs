@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn rocksdb_asks_the_pace_except_for_urgent_work() {
-        let works: [(bool, fn(&DiskRate, &DB)); 6] = [
+        type Work = fn(&DiskRate, &DB);
+        let works: [(bool, Work); 6] = [
             (true, |rate, db| {
                 rate.flushing(FlushPace::Routine, || flush(db))
             }),

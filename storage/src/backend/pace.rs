@@ -4,7 +4,11 @@
 //! without it, and otherwise grows while it holds a job back. It is always at least twice the rate
 //! of new writes, so that work can't pile up. While the log is idle, nothing is paced.
 
-#![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "no result depends on the pace")]
+#![expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "no result depends on the pace"
+)]
 
 use std::{
     sync::{

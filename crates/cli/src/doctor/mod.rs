@@ -21,7 +21,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_inspect::doctor::{Check, disk_space};
-use sternpost_proto::sternpostpb::Finding;
 use sternpost_raft::OpenError;
 use sternpost_storage::layout::Marker;
 use survey::Survey;
