@@ -8,17 +8,16 @@
 //!   However, if the store has no live keys at all at R, this rule skips nothing.
 //! - It never hashes a deletion at C.
 //!
-//! In addition, this code must skip the rows that a finished compaction would have deleted. It
-//! reads the column family `log` (the history) in two passes. If there was no compaction, only the
-//! second pass runs.
+//! In addition, this code must skip the rows that a finished compaction would have deleted. Reading
+//! the column family `log` (the history) takes most of the time, so it is hashed in two parts, the
+//! later one first. Their checksums are combined at the end.
 //!
-//! 1. From C to R: finds the rows at or before C that later events have replaced, and computes the
-//!    change in the number of live keys. Then finds the rows that the compaction still has to
-//!    delete.
-//! 2. From the start to R: computes the hash. Up to C, this pass computes two hashes, one with and
-//!    one without the replaced rows. Which of the two is correct depends on whether any key exists
-//!    at R. That follows from the number of live keys at C, which is known only when this pass
-//!    reaches C, and the change found in pass 1.
+//! 1. After C, up to R: hashes all rows. Also finds the rows at or before C that these events have
+//!    replaced, and computes the change in the number of live keys. Then finds the rows that the
+//!    compaction still has to delete.
+//! 2. From the start to C: computes two hashes, one with and one without the replaced rows. Which of
+//!    the two is correct depends on whether any key exists at R. That follows from the number of
+//!    live keys at C, which is known only at the end of this part, and the change found in part 1.
 
 use super::{compaction, history};
 use crate::{
@@ -57,11 +56,13 @@ pub(crate) struct Hasher {
     /// The number of live keys at C: the rows at or before C that survive the
     /// compaction, not counting tombstones.
     survivors: i64,
-    /// The hash without the replaced rows (`sum`) and with them (`sum_unskipped`). After C, only
-    /// `sum` is updated.
+    /// The hash of the rows up to C, without the replaced rows (`sum`) and with them
+    /// (`sum_unskipped`).
     sum: u32,
     sum_unskipped: u32,
-    joined: bool,
+    /// The hash of the rows in (C, R], and their encoded size.
+    window_sum: u32,
+    window_bytes: usize,
     scratch: Vec<u8>,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct Hasher {
 enum Walk {
     Window,
     Obsolete,
-    Rows,
+    Compacted,
 }
 
 /// A set of revisions. They are inserted in any order, then looked up in ascending order.
@@ -100,25 +101,18 @@ impl Hasher {
     /// Creates a hasher that hasn't read any rows yet.
     pub(crate) fn new(scope: HashScope) -> Self {
         let sum = crc32c::crc32c(b"key");
-        // Without a compaction, skip the first pass (the walks `Window` and `Obsolete`), because it
-        // would find nothing.
-        let (walk, next) = if scope.compact_revision > 0 {
-            let after = Revision::new(scope.compact_revision + 1, 0);
-            (Walk::Window, after)
-        } else {
-            (Walk::Rows, Revision::default())
-        };
         Self {
             scope,
-            walk,
-            next,
+            walk: Walk::Window,
+            next: Revision::new(scope.compact_revision.max(-1) + 1, 0),
             superseded: RevisionSet::default(),
             obsolete: RevisionSet::default(),
             live_change: 0,
             survivors: 0,
             sum,
             sum_unskipped: sum,
-            joined: false,
+            window_sum: 0,
+            window_bytes: 0,
             scratch: Vec::new(),
         }
     }
@@ -131,8 +125,10 @@ impl Hasher {
         let mut left = rows_max.max(1);
         loop {
             let end = match self.walk {
-                Walk::Window | Walk::Rows => self.scope.revision,
-                Walk::Obsolete => self.scope.compact_revision.min(self.scope.revision),
+                Walk::Window => self.scope.revision,
+                Walk::Obsolete | Walk::Compacted => {
+                    self.scope.compact_revision.min(self.scope.revision)
+                }
             };
             let mut stopped = None;
             history::walk(read, self.next, end, &mut |revision, row| {
@@ -149,7 +145,7 @@ impl Hasher {
                 return Ok(None);
             }
             if self.finish_walk() {
-                return Ok(Some(self.sum));
+                return Ok(Some(self.combined()));
             }
         }
     }
@@ -165,20 +161,17 @@ impl Hasher {
             Walk::Obsolete => {
                 self.superseded.sort();
                 self.obsolete.sort();
-                self.walk = Walk::Rows;
+                self.walk = Walk::Compacted;
                 self.next = Revision::default();
                 false
             }
-            Walk::Rows => {
-                self.join();
-                true
-            }
+            Walk::Compacted => true,
         }
     }
 
     fn visit(&mut self, revision: Revision, row: &LogRow<'_>) {
         match self.walk {
-            Walk::Window => self.visit_window(row),
+            Walk::Window => self.visit_window(revision, row),
             Walk::Obsolete => {
                 let dead =
                     compaction::obsolete_versions(revision, row, self.scope.compact_revision);
@@ -187,11 +180,14 @@ impl Hasher {
                     .revisions
                     .extend(dead.itself.then_some(revision));
             }
-            Walk::Rows => self.visit_row(revision, row),
+            Walk::Compacted => self.visit_compacted(revision, row),
         }
     }
 
-    fn visit_window(&mut self, row: &LogRow<'_>) {
+    fn visit_window(&mut self, revision: Revision, row: &LogRow<'_>) {
+        self.encode(revision, row);
+        self.window_sum = crc32c::crc32c_append(self.window_sum, &self.scratch);
+        self.window_bytes += self.scratch.len();
         let compact_revision = self.scope.compact_revision;
         self.superseded.revisions.extend(
             row.previous
@@ -206,13 +202,7 @@ impl Hasher {
         };
     }
 
-    fn visit_row(&mut self, revision: Revision, row: &LogRow<'_>) {
-        if revision.main > self.scope.compact_revision {
-            self.join();
-            self.encode(revision, row);
-            self.sum = crc32c::crc32c_append(self.sum, &self.scratch);
-            return;
-        }
+    fn visit_compacted(&mut self, revision: Revision, row: &LogRow<'_>) {
         if row.change == LogChange::Delete && revision.main == self.scope.compact_revision {
             return;
         }
@@ -229,15 +219,14 @@ impl Hasher {
         }
     }
 
-    /// Chooses which of the two hashes to continue with. Called after all rows up to C have been
-    /// read, because only then is it known whether any key exists at R.
-    fn join(&mut self) {
-        if !self.joined {
-            self.joined = true;
-            if self.survivors + self.live_change == 0 {
-                self.sum = self.sum_unskipped;
-            }
-        }
+    /// The hash of both parts, after all rows have been read.
+    fn combined(&self) -> u32 {
+        let has_keys = self.survivors + self.live_change != 0;
+        let sum = match has_keys {
+            true => self.sum,
+            false => self.sum_unskipped,
+        };
+        crc32c::crc32c_combine(sum, self.window_sum, self.window_bytes)
     }
 
     /// Encodes a row as etcd does: the key, then the value.

@@ -2,7 +2,13 @@
 //! history. Each case runs before and after the compacted rows are deleted,
 //! because that must not change the hash.
 
-use crate::fixture::{Store, put_op, success};
+use super::{HashScope, Hasher};
+use crate::{
+    fixture::{Store, put_op, success},
+    ids::Revision,
+    mvcc::metered::Metered,
+    schema::Family,
+};
 use sternpost_proto::internal::{LeaseRevoke, command::Verb};
 
 /// The hash of an empty store, which covers only the name of etcd's bbolt bucket, `key`.
@@ -258,10 +264,7 @@ fn an_unfinished_compaction_does_not_affect_the_hash() {
     halfway.run_compaction();
     let rows = |store: &Store| {
         let view = store.view();
-        let mut scan = view
-            .snapshot()
-            .scan(crate::schema::Family::Log, b"", None)
-            .unwrap();
+        let mut scan = view.snapshot().scan(Family::Log, b"", None).unwrap();
         let mut rows = 0;
         while scan.item().is_some() {
             rows += 1;
@@ -303,4 +306,25 @@ fn a_step_reads_a_limited_number_of_rows() {
     let mut task = store.view().hash_kv(0).unwrap();
     let done = [4, 4, 4].map(|rows_max| task.step(rows_max).unwrap().is_some());
     assert_eq!(done, [false, false, true]);
+}
+
+#[test]
+fn the_rows_after_the_compaction_are_read_once() {
+    let mut store = Store::memory();
+    for _ in 0..101 {
+        store.put("a", "1");
+    }
+    store.compact(2).unwrap();
+    store.run_compaction();
+    let view = store.view();
+    let read = Metered::new(view.snapshot());
+    let mut hasher = Hasher::new(HashScope {
+        revision: view.revision(),
+        compact_revision: 2,
+        compaction_position: Revision::new(2, 0),
+    });
+    let hash = hasher.step(&read, usize::MAX).unwrap();
+    assert_eq!(hash, Some(store.hash(0).0));
+    // The row at the compact revision is also searched for what it makes obsolete.
+    assert_eq!(read.reads(Family::Log).rows, 100 + 2);
 }
