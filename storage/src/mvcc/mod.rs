@@ -14,6 +14,7 @@ pub(crate) mod hash;
 mod header_cache;
 pub(crate) mod history;
 mod key_filter;
+mod last_events;
 #[cfg(test)]
 pub(crate) mod metered;
 pub(crate) mod overlay;

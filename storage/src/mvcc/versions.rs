@@ -7,6 +7,7 @@ use super::{
     current,
     current_scan::CurrentScan,
     history,
+    last_events::LastEvents,
     visit::{Values, Version, Visit},
 };
 use crate::{
@@ -46,8 +47,8 @@ pub(crate) fn walk(
     }
 }
 
-/// For a span that has lost no key since `revision`. This takes one search in `ver` for each changed
-/// key, and none to find the next key.
+/// For a span that has lost no key since `revision`. This takes at most one search in `ver` for each
+/// changed key, and none to find the next key.
 fn walk_live_keys(
     read: &dyn Read,
     mut currents: CurrentScan<'_>,
@@ -56,13 +57,27 @@ fn walk_live_keys(
     values: Values,
     visit: &mut Visit<'_>,
 ) -> Result<(), Fault> {
+    let mut last_events = LastEvents::new(revision);
     while let Some((key, row)) = currents.item() {
         let (header, _) = rows::decode_current(key, row)?;
         let flow = if current::visible(header.modified, revision) {
             current::visit_row(read, key, row, values, visit)?
+        } else if let Some(version) = last_events.get(read, key)? {
+            visit(version)?
         } else {
             versions.select(key);
-            visit_old(read, &mut versions, revision, values, visit)?
+            let mut found = None;
+            let flow = visit_old(read, &mut versions, revision, values, &mut |version| {
+                found = Some((version.header.modified, version.value.len()));
+                visit(version)
+            })?;
+            if let Some((modified, value_bytes)) = found
+                && values != Values::Skip
+                && versions.has_sought_version()
+            {
+                last_events.note_seek(modified, value_bytes);
+            }
+            flow
         };
         if flow.is_break() {
             break;
@@ -276,6 +291,11 @@ impl<'a> VersionScan<'a> {
     fn find(&mut self, revision: i64) -> Result<Option<(Revision, VerRow)>, Fault> {
         self.pass_newer(revision)?;
         self.row()
+    }
+
+    /// Whether the last call of [`Self::find`] needed a seek.
+    fn has_sought_version(&self) -> bool {
+        self.was_far[0]
     }
 
     /// Moves to the first version of the next key.
