@@ -8,22 +8,25 @@ use std::time::Duration;
 use sternpost_conformance::gateway;
 use sternpost_conformance::modes;
 use sternpost_conformance::network::Network;
+use sternpost_conformance::size;
 use sternpost_conformance::starts::{self, Outcome, Start};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::wait;
 use tempfile::TempDir;
 
 /// Number of servers that are started concurrently. They spend most of their time waiting.
-const CONCURRENCY: usize = 12;
+const CONCURRENCY: usize = 6;
+/// The quick size takes one row in this many, and so some of each section of the table.
+const QUICK_STEP: usize = 8;
 /// How long to wait for an expected log line; long enough for a very busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Operators have command lines that work with etcd, although some values are odd: empty lists, a
 /// URL given twice, negative times. A parser that is stricter than Go's would refuse them.
 #[test]
-#[ignore = "long: make conformance"]
 fn startup_outcomes_match_etcd() {
     let starts = starts::read(include_str!("../../testdata/starts.txt"));
+    let starts: Vec<Start> = starts.into_iter().step_by(size(QUICK_STEP, 1)).collect();
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..CONCURRENCY {

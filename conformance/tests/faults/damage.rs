@@ -254,11 +254,11 @@ async fn log_corruption_is_distinguished_from_a_torn_tail() {
 /// RocksDB recreates some files if they are missing. Unless the server detects the loss, it could
 /// serve a store with lost files as if it were complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: make conformance"]
 async fn files_that_are_missing_swapped_or_old_are_never_served() {
     let dataset = Dataset::create().await;
     let (log, tables) = (dataset.segments(), dataset.files("state", ".sst"));
-    for file in log.iter().chain(&tables) {
+    let step = size(4, 1);
+    for file in log.iter().step_by(step).chain(tables.iter().step_by(step)) {
         let verdict = with(
             &dataset,
             &format!("without {}", name(file)),
@@ -274,7 +274,7 @@ async fn files_that_are_missing_swapped_or_old_are_never_served() {
         with(&dataset, &format!("without {part}"), &files).await;
     }
     for files in [&log, &tables] {
-        for pair in files.windows(2) {
+        for pair in files.windows(2).step_by(step) {
             let swapped = [
                 (pair[0].clone(), Some(dataset.bytes(&pair[1]))),
                 (pair[1].clone(), Some(dataset.bytes(&pair[0]))),

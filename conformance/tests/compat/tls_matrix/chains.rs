@@ -13,6 +13,7 @@ use std::time::Duration;
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::port::ReservedPort;
 use sternpost_conformance::process::Process;
+use sternpost_conformance::size;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::tls::credentials::{Credentials, certified};
 use sternpost_conformance::tls::pki::Pki;
@@ -20,6 +21,22 @@ use sternpost_conformance::wait;
 
 /// The chains to test.
 const CHAINS: &str = include_str!("chains.txt");
+/// The chains of the quick size: five that are valid, and eight that are not.
+const QUICK_CHAINS: [&str; 13] = [
+    "plain",
+    "policies demanded and there",
+    "a permitted network",
+    "a path long enough",
+    "a trusted authority below another",
+    "another policy",
+    "an excluded network",
+    "no authority",
+    "a path too long",
+    "an expired leaf",
+    "an expired authority",
+    "a leaf signed with SHA-1",
+    "an unknown critical extension",
+];
 
 const FLAGS: &str = "--cert-file=$server.crt --key-file=$server.key --trusted-ca-file=$trusted.crt --client-cert-auth=true";
 const PEER_FLAGS: &str = "--peer-cert-file=$server.crt --peer-key-file=$server.key --peer-trusted-ca-file=$trusted.crt --peer-client-cert-auth=true --peer-skip-client-san-verification=true";
@@ -44,6 +61,7 @@ impl Chains {
         let mut trusted = server[0].certificate.clone();
         let lines = CHAINS.lines().filter(|line| !line.starts_with('#'));
         let rows = lines.filter_map(|line| line.split_once(": "));
+        let rows = rows.filter(|(name, _)| size(QUICK_CHAINS.contains(name), true));
         let presented = rows.map(|(name, certificates)| {
             let certificates: Vec<&str> = certificates.split(" / ").collect();
             let marked = |one: &&str| one.starts_with("trusted");
@@ -82,7 +100,6 @@ fn sent(chain: &[CreatedCertificate], trusted: usize) -> CertifiedKey {
 }
 
 #[test]
-#[ignore = "long: make conformance"]
 fn chains_are_accepted_as_in_etcd() {
     let chains = Chains::new();
     let good = Credentials::with_any_chain(chains.good.clone());

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use sternpost_conformance::environment::security::Security;
+use sternpost_conformance::size;
 use sternpost_conformance::target::{Kind, Plan, Target};
 
 /// Servers that are tested concurrently.
@@ -69,6 +70,9 @@ const SERVERS: [(&str, &str); 16] = [
     ),
     ("its own certificate", "--auto-tls=true"),
 ];
+
+/// The servers of the quick size: those that ask most of a client's certificate.
+const QUICK_SERVERS: [&str; 2] = ["revoked ones", "from one host"];
 
 /// Clients: program and arguments. `@` stands for the server's `host:port`.
 const CLIENTS: [(&str, &str); 32] = [
@@ -161,17 +165,21 @@ const CLIENTS: [(&str, &str); 32] = [
 type AcceptedClients = BTreeSet<(&'static str, String)>;
 
 #[test]
-#[ignore = "long: make conformance"]
 fn clients_are_accepted_as_in_etcd() {
     let files = Files::new();
+    let mut servers = SERVERS.to_vec();
+    servers.retain(|(name, _)| size(QUICK_SERVERS.contains(name), true));
+    // On a busy machine, etcdctl's timeout can't tell a slow server from one that rejects it.
+    let mut clients = CLIENTS.to_vec();
+    clients.retain(|(program, _)| size(*program != "etcdctl", true));
     let next = AtomicUsize::new(0);
     let found = Mutex::new([AcceptedClients::new(), AcceptedClients::new()]);
     std::thread::scope(|scope| {
         for _ in 0..WORKERS {
             scope.spawn(|| {
-                while let Some((name, flags)) = SERVERS.get(next.fetch_add(1, Ordering::Relaxed)) {
+                while let Some((name, flags)) = servers.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let both = [Kind::Etcd, Kind::Sternpost]
-                        .map(|kind| accepted_clients(&files, kind, flags));
+                        .map(|kind| accepted_clients(&files, kind, flags, &clients));
                     let mut found = found.lock().expect("no holder panics");
                     for (found, accepted) in found.iter_mut().zip(both) {
                         found.extend(accepted.into_iter().map(|client| (*name, client)));
@@ -184,7 +192,7 @@ fn clients_are_accepted_as_in_etcd() {
     if std::env::var_os("STERNPOST_TRACE").is_some() {
         println!("{etcd:#?}");
     }
-    let cells = SERVERS.len() * CLIENTS.len();
+    let cells = servers.len() * clients.len();
     assert!(
         etcd.len() > cells / 4 && etcd.len() < cells * 3 / 4,
         "{} of {cells}",
@@ -199,7 +207,12 @@ fn clients_are_accepted_as_in_etcd() {
 }
 
 /// The clients that a server with these flags accepts.
-fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
+fn accepted_clients(
+    files: &Files,
+    kind: Kind,
+    flags: &str,
+    clients: &[(&str, &str)],
+) -> Vec<String> {
     let security = Security::by(
         &files.pki,
         files.words(flags),
@@ -211,9 +224,9 @@ fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
     std::thread::scope(|scope| {
         // Try several clients concurrently, because a rejected client may wait for a while before
         // it fails.
-        for _ in 0..CLIENTS.len() / 4 {
+        for _ in 0..size(2, 8) {
             scope.spawn(|| {
-                while let Some((program, words)) = CLIENTS.get(next.fetch_add(1, Ordering::Relaxed))
+                while let Some((program, words)) = clients.get(next.fetch_add(1, Ordering::Relaxed))
                 {
                     if is_accepted(files, &target, program, words) {
                         let client = format!("{program} {words}");

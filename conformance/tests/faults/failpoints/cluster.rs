@@ -7,9 +7,9 @@ use sternpost_conformance::failpoints::Failpoints;
 use sternpost_conformance::ledger::cluster::MemberFault;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{check, load};
-use sternpost_conformance::seed;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
+use sternpost_conformance::{seed, size};
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -204,7 +204,6 @@ async fn a_crash_at_any_peer_traffic_failpoint_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: make conformance"]
 async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
     let mut scene = Fixture::new();
     let nth = scene.cluster.follower().await;
@@ -218,6 +217,10 @@ async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
     }
     scene.cluster.start(nth);
     scene.verify(RECEIVE[FIRST_IN_USE]).await;
+    // Each of the remaining failpoints needs a member that has fallen behind again.
+    if size(true, false) {
+        return;
+    }
     for point in &RECEIVE[FIRST_IN_USE + 1..] {
         scene.leave_behind(nth).await;
         scene.starts_and_dies_at(nth, point);
