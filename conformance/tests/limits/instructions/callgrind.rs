@@ -33,7 +33,7 @@ pub fn available() -> bool {
 }
 
 impl Counter {
-    /// Starts a new server. The instructions that it executes during startup are not counted.
+    /// Starts a new server. Nothing is counted before [`Self::instrument`].
     ///
     /// # Panics
     /// When the server does not start.
@@ -56,13 +56,16 @@ impl Counter {
             .into_iter()
             .fold(plan, Plan::flag)
             .start();
-        let counter = Self {
+        Self {
             target,
             dir,
             dumps: 0,
-        };
-        counter.control(&["--instr=on"]);
-        counter
+        }
+    }
+
+    /// Turns counting on, which makes the server several times slower.
+    pub fn instrument(&self) {
+        self.control(&["--instr=on"]);
     }
 
     /// The server under callgrind.

@@ -28,8 +28,9 @@ use tonic::Streaming;
 /// counts differ by 1 to 2 %. Different builds of the same source differ by a few percent more,
 /// because of function order and inlining.
 const TOLERANCE: f64 = 0.10;
-/// Number of repetitions. The lowest count is used, because disturbances only add instructions.
-const REPEATS: usize = 3;
+/// The most batches of one operation. The lowest count is used, because disturbances only add
+/// instructions.
+const REPEATS: usize = 4;
 const KEYS: usize = 1000;
 const VALUE: usize = 256;
 const PAGE: i64 = 500;
@@ -42,14 +43,15 @@ async fn operations_cost_no_more_instructions_than_before() {
         return;
     }
     if std::env::var_os("UPDATE").is_some() {
-        write(count_all(REPEATS).await);
+        write(count_all(|_, _| false).await);
         return;
     }
-    // A count that is low enough needs no repetition.
-    if !regressions(count_all(1).await).is_empty() {
-        let wrong = regressions(count_all(REPEATS).await);
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    }
+    let wrong = regressions(count_all(is_low_enough).await);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn is_low_enough(name: &str, count: f64) -> bool {
+    judge(count, baseline()[&(build(), name.to_owned())]) != Verdict::More
 }
 
 fn regressions(counted: BTreeMap<String, f64>) -> Vec<String> {
@@ -91,63 +93,55 @@ fn judge(now: f64, baseline: f64) -> Verdict {
     }
 }
 
-async fn count_all(repeats: usize) -> BTreeMap<String, f64> {
-    let mut counter = Counter::start();
+/// Counts all operations. An operation is not repeated once `is_enough` accepts its name and count.
+async fn count_all(is_enough: fn(&str, f64) -> bool) -> BTreeMap<String, f64> {
+    let counter = Counter::start();
     let mut client = counter.target().client().await;
     // Create the keys for the ranges, and warm up the server's caches, pools and buffers.
     puts(client.clone(), KEYS).await;
     gets(client.clone(), 100).await;
-    let mut counted = BTreeMap::new();
-    let mut keep = |name: &str, least: f64| {
-        counted.insert(name.to_owned(), least);
+    counter.instrument();
+    let mut counts = Counts {
+        counter,
+        is_enough,
+        least: BTreeMap::new(),
     };
-    keep(
-        "put",
-        least(&mut counter, repeats, 300, |n| puts(client.clone(), n)).await,
-    );
-    keep(
-        "get",
-        least(&mut counter, repeats, 300, |n| gets(client.clone(), n)).await,
-    );
-    keep(
-        "range-500",
-        least(&mut counter, repeats, 20, |n| ranges(client.clone(), n)).await,
-    );
+    counts.add("put", 300, |n| puts(client.clone(), n)).await;
+    counts.add("get", 300, |n| gets(client.clone(), n)).await;
+    counts
+        .add("range-500", 20, |n| ranges(client.clone(), n))
+        .await;
     let (_requests, events) = watch(&mut client).await;
     let events = tokio::sync::Mutex::new(events);
-    let fan_out = least(&mut counter, repeats, 40, |n| {
-        fan_out(client.clone(), &events, n)
-    })
-    .await;
-    keep("put-to-50-watchers", fan_out);
-    keep(
-        "txn",
-        least(&mut counter, repeats, 200, |n| updates(client.clone(), n)).await,
-    );
-    keep(
-        "keep-alive",
-        least(&mut counter, repeats, 300, |n| {
-            keep_alives(client.clone(), n)
-        })
-        .await,
-    );
-    counted
+    let watched = |n| fan_out(client.clone(), &events, n);
+    counts.add("put-to-50-watchers", 40, watched).await;
+    counts.add("txn", 200, |n| updates(client.clone(), n)).await;
+    counts
+        .add("keep-alive", 300, |n| keep_alives(client.clone(), n))
+        .await;
+    counts.least
 }
 
-/// Runs a batch of `n` operations several times, and returns the instructions per operation of the
-/// cheapest batch.
-async fn least<F: Future<Output = ()>>(
-    counter: &mut Counter,
-    repeats: usize,
-    n: u32,
-    work: impl Fn(usize) -> F,
-) -> f64 {
-    let mut least = f64::INFINITY;
-    for _ in 0..repeats {
-        let total = counter.count(work(n as usize)).await;
-        least = least.min(total / f64::from(n));
+/// The lowest count of each operation so far.
+struct Counts {
+    counter: Counter,
+    is_enough: fn(&str, f64) -> bool,
+    least: BTreeMap<String, f64>,
+}
+
+impl Counts {
+    /// Runs batches of `n` operations, and keeps the instructions per operation of the cheapest.
+    async fn add<F: Future<Output = ()>>(&mut self, name: &str, n: u32, work: impl Fn(usize) -> F) {
+        let mut least = f64::INFINITY;
+        for _ in 0..REPEATS {
+            let total = self.counter.count(work(n as usize)).await;
+            least = least.min(total / f64::from(n));
+            if (self.is_enough)(name, least) {
+                break;
+            }
+        }
+        self.least.insert(name.to_owned(), least);
     }
-    least
 }
 
 fn key(number: usize) -> Vec<u8> {
