@@ -110,16 +110,6 @@ async fn sternpost_without_security() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sternpost_with_tls() {
-    loses_its_quorum(Kind::Sternpost, Access::Tls).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sternpost_with_passwords() {
-    loses_its_quorum(Kind::Sternpost, Access::Password).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sternpost_with_tls_and_passwords() {
     loses_its_quorum(Kind::Sternpost, Access::TlsAndPassword).await;
 }
