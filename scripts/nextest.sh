@@ -11,7 +11,7 @@ command -v cargo-nextest >/dev/null ||
     cargo install --locked --debug --no-track --root conformance/reference cargo-nextest@$VERSION
 
 # Most tests wait for clocks, disks and elections. With more than 16, the disk is the limit.
-threads=$(($(nproc) * 2 + 1))
+threads=$(($(nproc) * 3))
 export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((threads < 16 ? threads : 16))}
 # The tests need a disk for their data, and Debian 13 and Fedora keep /tmp in memory.
 if [[ -z ${TMPDIR:-} && $(stat --file-system --format=%T /tmp) == tmpfs ]]; then
