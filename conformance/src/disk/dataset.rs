@@ -285,9 +285,10 @@ async fn begin(client: &mut Client, rng: &mut StdRng) {
             .await
             .expect("the lease ID is unused");
     }
+    // One value for all puts, because the development build draws only a few megabytes a second.
     let mut value = vec![0; BIG];
+    rng.fill(&mut value[..]);
     for _ in 0..BIG_PUTS {
-        rng.fill(&mut value[..]);
         let request = pb::PutRequest {
             key: "big".into(),
             value: value.clone().into(),

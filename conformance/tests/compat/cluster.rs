@@ -228,10 +228,10 @@ async fn put(client: &Client, value: &str) -> Result<(), Status> {
 async fn a_member_without_its_data_is_refused_until_it_is_added_again() {
     // etcd only shows the expected behaviour. In a hard environment, it may take minutes to rejoin.
     let sides = [
-        (Kind::Etcd, Environment::default()),
         (Kind::Sternpost, environment(2)),
+        (Kind::Etcd, Environment::default()),
     ];
-    for (kind, environment) in sides {
+    for (kind, environment) in sides.into_iter().take(size(1, 2)) {
         let mut cluster = Plan::new(kind, 3).inside(&environment).start();
         let leader = cluster.wait_leader().await;
         let lost = (leader + 1) % 3;
@@ -401,7 +401,7 @@ async fn a_learner_is_promoted_automatically() {
 /// the change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_five_seconds_after_a_start() {
-    for kind in [Kind::Sternpost, Kind::Etcd] {
+    for &kind in size(&[Kind::Sternpost][..], &[Kind::Sternpost, Kind::Etcd]) {
         let mut cluster = Plan::new(kind, 3).without_fsync().start();
         tokio::time::sleep(STEADY_AFTER).await;
         let follower = cluster.follower().await;

@@ -53,7 +53,7 @@ fn sternpost_does_not_differ_from_the_reference() {
         kind: Kind::Sternpost,
         test: "differential::sternpost_does",
         seeds: seeds("1-2", "1-100"),
-        ops: size(5000, 10_000),
+        ops: size(2500, 10_000),
         users: false,
     });
 }

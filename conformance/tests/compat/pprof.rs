@@ -12,17 +12,19 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn access_is_the_same() {
-    for flag in [
-        "--enable-pprof=true",
-        "--enable-pprof=false",
-        "--log-level=debug",
-    ] {
-        assert_eq!(
-            answers(Kind::Sternpost, flag),
-            answers(Kind::Etcd, flag),
-            "{flag}"
-        );
-    }
+    // In parallel, because etcd may take five seconds to close each connection to its peer port.
+    std::thread::scope(|scope| {
+        for flag in [
+            "--enable-pprof=true",
+            "--enable-pprof=false",
+            "--log-level=debug",
+        ] {
+            scope.spawn(move || {
+                let ours = answers(Kind::Sternpost, flag);
+                assert_eq!(ours, answers(Kind::Etcd, flag), "{flag}");
+            });
+        }
+    });
 }
 
 #[test]

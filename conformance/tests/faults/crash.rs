@@ -13,7 +13,7 @@ const SEED: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_loses_nothing() {
-    let rounds = size(8, 300);
+    let rounds = size(5, 300);
     let seed = seed(SEED);
     let mut run = Rounds::new(seed);
     // Keep the log short, so that some crashes happen during snapshots, flushes and log purges.

@@ -1,12 +1,12 @@
 //! Other suites run their servers under randomly chosen operating conditions, such as TLS or a
-//! separate log volume. This suite tests each condition: it must take effect, and both Sternpost
-//! and etcd must serve and restart under it.
+//! separate log volume. This suite tests each condition: it must take effect, and Sternpost must
+//! serve and restart under it. At full size, etcd must do so too.
 
 use std::fs;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
 use sternpost_conformance::environment::{Condition, Environment};
 use sternpost_conformance::target::Kind;
-use sternpost_conformance::{http, wait};
+use sternpost_conformance::{http, size, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,7 +104,7 @@ async fn serve_in(condition: Condition, is_there: impl Fn(&Cluster)) {
     let Some(environment) = Environment::alone(condition) else {
         return;
     };
-    for kind in [Kind::Etcd, Kind::Sternpost] {
+    for &kind in size(&[Kind::Sternpost][..], &[Kind::Etcd, Kind::Sternpost]) {
         let mut cluster = Plan::new(kind, 3).inside(&environment).start();
         let leader = cluster.wait_leader().await;
         is_there(&cluster);

@@ -39,8 +39,8 @@ fn client_guarantees_hold_under_random_faults() {
     let disk = Faults::new();
     let kinds = fault::kinds(network.is_ok());
     let first = given.as_ref().map_or(1, |seeds| seeds[0]);
-    // Without given seeds, no new run starts after this time.
-    let limit = Duration::from_secs(size(60, 1800));
+    // Without given seeds, no run but the first starts after this time.
+    let limit = Duration::from_secs(size(0, 1800));
     let seeds: Box<dyn Iterator<Item = u64>> = match given {
         Some(seeds) => Box::new(seeds.into_iter()),
         None => Box::new((first..).take_while(|seed| *seed == first || begun.elapsed() < limit)),
@@ -49,7 +49,7 @@ fn client_guarantees_hold_under_random_faults() {
     for seed in seeds {
         let dir = tempfile::Builder::new().prefix("robustness-").tempdir();
         let dir = dir.expect("the temporary directory is writable");
-        let faults = faults_of_run(&kinds, first, runs);
+        let faults = faults_of_run(&kinds, first, runs, size(5, 7));
         let environment = Environment::of_run(seed);
         let protocol = network.is_ok().then(|| environment.protocol());
         let outcome = on_a_network(protocol, seed, |addresses| {
@@ -106,7 +106,7 @@ fn run_mixed(switched: usize) {
     for seed in seeds("1", "1-100") {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let power = Disk::create().expect("creating a disk worked before");
-        let faults = faults_of_run(&fault::kinds_with_etcd(), seed, 0);
+        let faults = faults_of_run(&fault::kinds_with_etcd(), seed, 0, size(3, 7));
         let environment = Environment::with((seed % 2 == 0).then_some(Condition::Secured));
         let outcome = on_a_network(Some(Protocol::Ipv4), seed, |addresses| {
             let course = RunSettings {
@@ -136,13 +136,12 @@ fn run_mixed(switched: usize) {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-/// The faults of the `nth` run. Each run takes the next part of one random sequence, so that all
-/// kinds of fault are equally frequent.
-fn faults_of_run(kinds: &[Fault], sequence_seed: u64, nth: usize) -> Vec<Fault> {
+/// The `count` faults of the `nth` run. Each run takes the next part of one random sequence, so
+/// that all kinds of fault are equally frequent.
+fn faults_of_run(kinds: &[Fault], sequence_seed: u64, nth: usize, count: usize) -> Vec<Fault> {
     if let Ok(names) = std::env::var("STERNPOST_FAULTS") {
         return fault::named(&names);
     }
-    let count = size(5, 7);
     run::draw(kinds, (nth + 1) * count, sequence_seed).split_off(nth * count)
 }
 

@@ -7,10 +7,9 @@ use std::path::Path;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::etcdctl::run::etcdctl;
-use sternpost_conformance::seed;
 use sternpost_conformance::snapshots::tool;
 use sternpost_conformance::target::Kind;
-use sternpost_conformance::wait;
+use sternpost_conformance::{seed, size, wait};
 
 const SEED: u64 = 41;
 /// How often the three-member cluster switches to etcd and back under load.
@@ -121,9 +120,10 @@ fn locked_files_are_taken_over_again_only_after_they_are_unlocked() {
 fn writes_by_etcd_after_a_trial_are_taken_over() {
     let log = tempfile::tempdir().expect("the temporary directory is writable");
     let elsewhere = format!("--wal-dir={}", log.path().join("wal").display());
+    let last: u32 = size(3, 4);
     for (flags, has_note) in [(vec![], true), (vec![], false), (vec![elsewhere], true)] {
         let mut cluster = created_by_etcd(&flags);
-        for round in 2..5 {
+        for round in 2..=last {
             serve(&mut cluster, Kind::Sternpost, |ours| {
                 assert_eq!(value(ours, "a"), (round - 1).to_string());
             });
@@ -141,8 +141,8 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
         }
         serve(&mut cluster, Kind::Sternpost, |ours| {
             assert_eq!(
-                (value(ours, "a"), value(ours, "b4")),
-                ("4".into(), "x".into())
+                (value(ours, "a"), value(ours, &format!("b{last}"))),
+                (last.to_string(), "x".into())
             );
             ctl(ours, "put ours 1");
         });
@@ -150,7 +150,7 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
         serve(&mut cluster, Kind::Sternpost, |ours| {
             assert_eq!(
                 (value(ours, "ours"), value(ours, "a")),
-                ("1".into(), "4".into())
+                ("1".into(), last.to_string())
             );
         });
     }

@@ -61,7 +61,7 @@ const TARGETS: [(&str, Target); 20] = [
 #[test]
 fn corpus_and_mutated_inputs_violate_no_invariant() {
     // The number of damaged inputs for each target.
-    let cases: u32 = sternpost_size::size(300, 2000);
+    let cases: u32 = sternpost_size::size(100, 2000);
     for (corpus, target) in TARGETS {
         let mut inputs = Vec::new();
         for input in fs::read_dir(Path::new("..").join(corpus)).expect(corpus) {

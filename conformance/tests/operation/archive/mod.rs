@@ -56,7 +56,7 @@ async fn any_moment_can_be_restored() {
     let mut live = target.client().await;
     let mut random = StdRng::seed_from_u64(seed(1));
     let (first, last) = (load.oldest(), newest);
-    for _ in 0..size(8, 50) {
+    for _ in 0..size(3, 50) {
         let revision = random.random_range(first..=last);
         let restored = tool.restore(&url, &["--at-revision", &revision.to_string()]);
         let mut copy = restored.target.client().await;

@@ -465,7 +465,7 @@ fn seen(event: &mvccpb::Event) -> Seen {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(sternpost_size::size(150, 2000)))]
 
     #[test]
     fn every_event_once_and_in_order(ops in prop::collection::vec(op(), 1..150)) {

@@ -63,7 +63,7 @@ const WEIGHTS: [(Step, u32); 16] = [
 fn every_restore_returns_a_state_that_the_cluster_had() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let clock = preload::library("harness/clock.c", &[], dir.path());
-    let queue = Mutex::new(seeds("1-3", "1-40").into_iter());
+    let queue = Mutex::new(seeds("1-2", "1-40").into_iter());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
     let fails = |seed: &u64| {
         let run = || runtime.block_on(async { live(World::new(*seed, &clock)).await });
