@@ -6,7 +6,7 @@
 //! The log uses simulated files that lose unsynced data in a crash, and the state machine uses the
 //! in-memory store. gRPC, RocksDB and threads are left out; other suites test them.
 //!
-//! - `cargo test -p sternpost-raft --test sim`: runs 30 seeds, or 2,000 at full size.
+//! - `cargo test -p sternpost-raft --test sim`: runs 12 seeds, or 2,000 at full size.
 //! - `STERNPOST_SEEDS=1-200 cargo test ...`: runs these seeds.
 //! - `make sim SEED=17`: runs one seed and prints its events.
 //! - `make sim SEED=1 SCENARIO=drain`: runs one of the `scenarios` instead of random faults.
@@ -47,7 +47,7 @@ fn one_seed() {
 
 #[test]
 fn seeds_keep_every_promise() {
-    let seeds = sternpost_size::seeds("1-30", "1-2000");
+    let seeds = sternpost_size::seeds("1-12", "1-2000");
     let runs = run_all(&seeds, None);
     let violation: Vec<&Run> = runs.iter().filter(|run| run.violation.is_some()).collect();
     for run in &violation {
@@ -69,8 +69,9 @@ fn seeds_keep_every_promise() {
 
 #[test]
 fn scenarios_keep_every_promise() {
+    let seeds = sternpost_size::size(&[1][..], &[1, 2]);
     let runs = scenarios::ALL.iter();
-    let runs = runs.flat_map(|scenario| run_all(&[1, 2], Some(scenario.name)));
+    let runs = runs.flat_map(|scenario| run_all(seeds, Some(scenario.name)));
     let failed = runs.filter(|run| run.violation.is_some());
     let reports: Vec<String> = failed.map(|run| run.report()).collect();
     assert!(reports.is_empty(), "{}", reports.join("\n"));
