@@ -210,6 +210,7 @@ impl HousekeeperLoop {
         }
         // The steps of a compaction run on this thread, so its callers wait for the flush.
         let is_urgent = self.reclaims.has_callers()
+            || !self.housekeeper.reclaim_requests.is_empty()
             || self.housekeeper.purger.log.is_low_on_space()
             || self
                 .housekeeper

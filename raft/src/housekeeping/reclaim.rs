@@ -148,8 +148,9 @@ impl Reclaims {
 
     /// Whether a client waits for the compaction and the rewrite after it.
     pub(super) fn has_callers(&self) -> bool {
-        let nexts = [&self.history.next, &self.defragmentation.next];
-        nexts.into_iter().flatten().any(|it| !it.waiters.is_empty())
+        [&self.history, &self.defragmentation]
+            .iter()
+            .any(|it| !it.queued.is_empty() || it.next.iter().any(|next| !next.waiters.is_empty()))
     }
 
     /// The time until the next check, if it is needed soon.

@@ -44,7 +44,7 @@ impl Candidacy {
         &self,
         applied: u64,
         room: pb::Room,
-        is_unwatched: bool,
+        has_no_waiters: bool,
     ) -> pb::FollowerStatus {
         let uptime = self.started.elapsed();
         pb::FollowerStatus {
@@ -53,7 +53,7 @@ impl Candidacy {
             uptime_millis: u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX),
             applied,
             room: room.into(),
-            is_unwatched,
+            has_no_waiters,
         }
     }
 

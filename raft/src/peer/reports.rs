@@ -61,7 +61,7 @@ impl Reports {
     pub(super) fn has_no_clients(&self, member: u64) -> bool {
         let status = self.of(member).and_then(|report| report.status);
         let called_at = self.called_at.lock().get(&member).copied();
-        status.is_some_and(|it| it.is_unwatched)
+        status.is_some_and(|it| it.has_no_waiters)
             && called_at.is_none_or(|it| it.elapsed() > CLIENTS_STAY)
     }
 }

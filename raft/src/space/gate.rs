@@ -87,6 +87,7 @@ impl Space {
                 return Err(NoRoom);
             }
             self.is_wanted.store(true, Relaxed);
+            self.counters.disk_pace.hurry();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -127,6 +128,7 @@ impl Space {
     /// Delays committed entries of this size for a rewrite. A member with more room has admitted them.
     pub(crate) async fn wait_for_entries(&self, bytes: usize) {
         while bytes > SMALL_ENTRIES_BYTES && self.starves_rewrite() && self.counters.is_running() {
+            self.counters.disk_pace.hurry();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -85,8 +85,8 @@ impl Observer for FaultReporter {
         self.observer.snapshot_transfer_ended(direction, took);
     }
 
-    fn has_watchers(&self) -> bool {
-        self.observer.has_watchers()
+    fn has_waiters(&self) -> bool {
+        self.observer.has_waiters()
     }
 
     fn removed(&self) {

@@ -21,6 +21,10 @@ use tokio::sync::{mpsc, oneshot};
 const CHUNK_BYTES: usize = 256 << 10;
 const _: () = assert!(CHUNK_BYTES <= super::incoming::CHUNK_BYTES_MAX);
 
+/// This much is sent without pacing, which takes a few seconds. Most stores are smaller, so their
+/// clusters regain a member as soon as possible.
+const UNPACED_BYTES: u64 = 512 << 20;
+
 /// The error message for a snapshot that was sent completely but must not be installed.
 const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";
 const SPACE_NEEDED: &str = "a rewrite needs the snapshot's space; sending a newer snapshot next";
@@ -169,7 +173,9 @@ impl ChunkSender {
             if last {
                 return Ok(());
             }
-            self.pace.wait(Job::Snapshot, got);
+            if self.sent > UNPACED_BYTES {
+                self.pace.wait(Job::Snapshot, got);
+            }
         }
     }
 

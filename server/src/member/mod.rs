@@ -207,6 +207,9 @@ impl Member {
 
     /// Waits until the entry with this index is applied on this member.
     pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ApiError> {
+        self.role
+            .has_waited
+            .store(true, std::sync::atomic::Ordering::Relaxed);
         let is_applied = || {
             let applied = self.node.reads().view().applied();
             applied.is_some_and(|mark| mark.index >= index)

@@ -5,7 +5,7 @@
 use crate::member::{MemberRole, restart};
 use std::{
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use sternpost_autojoin::Restart;
@@ -60,8 +60,8 @@ impl NodeObserver {
 }
 
 impl Observer for NodeObserver {
-    fn has_watchers(&self) -> bool {
-        self.metrics.watch.watchers.get() > 0
+    fn has_waiters(&self) -> bool {
+        self.role.has_waited.swap(false, Relaxed) || self.metrics.watch.watchers.get() > 0
     }
 
     fn heartbeats_late(&self, by: Duration) {

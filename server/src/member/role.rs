@@ -13,6 +13,8 @@ use tokio_util::sync::CancellationToken;
 pub struct MemberRole {
     /// The verdict of automatic membership. Unset without `--sternpost-join`.
     pub readiness: OnceLock<Arc<Readiness>>,
+    /// Set when a call waits for an entry, and cleared by the next heartbeat.
+    pub has_waited: AtomicBool,
     learner: AtomicBool,
     requires_auth: AtomicBool,
     removed: CancellationToken,

@@ -15,8 +15,8 @@ use std::{
     },
 };
 
-/// Jobs write pieces of this size, and wait for each. So a sync of the log never queues behind more
-/// than a few of them. Cloud volumes count each piece as one request.
+/// Jobs hand their files to the disk in pieces of this size, which cloud volumes count as one request.
+/// Only the last MiB of a file reaches the disk at once.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// From this number of unmerged files on, rewrites are not paced. RocksDB slows writes down at 20.

@@ -2,7 +2,8 @@
 //!
 //! All jobs have one rate. It falls when the log's syncs are slower during background work than
 //! without it, and otherwise grows while it holds a job back. It is always at least twice the rate
-//! of new writes, so that work can't pile up. While the log is idle, nothing is paced.
+//! of new writes, so that work can't pile up. Nothing is paced while the log is idle, or while writes
+//! wait for space.
 
 #![expect(
     clippy::disallowed_types,
@@ -31,6 +32,9 @@ const INCREASE: f64 = 1.05;
 const DECREASE: f64 = 0.7;
 /// For each byte that is written to the store, each job may transfer this many.
 const BYTES_PER_WRITTEN_BYTE: f64 = 2.0;
+/// A snapshot may transfer this many times more. It must arrive before the new writes exceed the log
+/// that is kept for it, a sixteenth of the store's size.
+const SNAPSHOT_FACTOR: f64 = 8.0;
 /// The weight of a new period in the usual latency.
 const USUAL_WEIGHT: f64 = 0.125;
 /// Smaller delays are not worth slowing a job for.
@@ -69,6 +73,11 @@ impl DiskPace {
     pub fn wait(&self, job: Job, bytes: usize) {
         let pause = self.rule().pause(Instant::now(), job, bytes);
         std::thread::sleep(pause);
+    }
+
+    /// Reports that a write waits for background work. The next period isn't paced.
+    pub fn hurry(&self) {
+        self.rule().hurried_until = Some(Instant::now() + PERIOD);
     }
 
     pub(super) fn count_written(&self, bytes: usize) {
@@ -127,6 +136,7 @@ struct Rule {
     period_begun: Option<Instant>,
     /// Whether the previous period had work, whose end may reach the disk in this one.
     had_work: bool,
+    hurried_until: Option<Instant>,
     /// By job: the time up to which it has used its rate.
     used_until: [Option<Instant>; 3],
 }
@@ -140,6 +150,7 @@ impl Default for Rule {
             period: Period::default(),
             period_begun: None,
             had_work: false,
+            hurried_until: None,
             used_until: [None; 3],
         }
     }
@@ -183,12 +194,17 @@ impl Rule {
     /// How long `job` must wait before it transfers `bytes`.
     fn pause(&mut self, now: Instant, job: Job, bytes: usize) -> Duration {
         self.period.has_work = true;
-        if self.period_begun.is_none_or(|it| now - it > IDLE_AFTER) {
+        let is_idle = self.period_begun.is_none_or(|it| now - it > IDLE_AFTER);
+        if is_idle || self.hurried_until > Some(now) {
             return Duration::ZERO;
         }
         let earliest = now.checked_sub(SLACK).unwrap_or(now);
         let used_until = self.used_until[job as usize].get_or_insert(earliest);
-        let cost = Duration::from_secs_f64(bytes as f64 / self.rate.max(self.needed_rate));
+        let needed = match job {
+            Job::Flush | Job::Rewrite => self.needed_rate,
+            Job::Snapshot => self.needed_rate * SNAPSHOT_FACTOR,
+        };
+        let cost = Duration::from_secs_f64(bytes as f64 / self.rate.max(needed));
         *used_until = earliest.max(*used_until) + cost;
         let pause = Some(*used_until - now).filter(|ahead| *ahead > SLACK);
         self.period.has_held_back |= pause.is_some();
@@ -279,6 +295,8 @@ mod tests {
         member.written = 5_000_000;
         let rate = member.work(10, |_| with_stall(90, 0));
         assert!((90e6..110e6).contains(&rate), "{rate}");
+        let pause = member.rule.pause(member.now, Job::Snapshot, 800_000_000);
+        assert!((900..1100).contains(&pause.as_millis()), "{pause:?}");
     }
 
     #[test]
@@ -293,6 +311,14 @@ mod tests {
         let mut member = Member::used_to(&[QUICK]);
         member.end_period(&with_stall(90, 0));
         assert!((member.rule.rate - FIRST_RATE).abs() < 1.0);
+    }
+
+    #[test]
+    fn no_job_is_paced_while_a_write_waits_for_it() {
+        let Member { mut rule, now, .. } = Member::used_to(&[QUICK]);
+        rule.hurried_until = Some(now + PERIOD);
+        assert_eq!(rule.pause(now, Job::Rewrite, 64 << 20), Duration::ZERO);
+        assert!(rule.pause(now + PERIOD, Job::Rewrite, 64 << 20) > IDLE_AFTER);
     }
 
     #[test]

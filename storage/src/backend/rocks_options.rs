@@ -72,8 +72,6 @@ const FILES_PER_STEP: u64 = 8;
 const MANIFEST_BYTES: usize = 256 << 10;
 /// One flush and one compaction. Compactions run one at a time, so that only one needs free space.
 const BACKGROUND_JOBS: i32 = 2;
-/// A job waits until its previous piece is on the disk. The `rocksdb` crate has no method for this setting.
-const WAIT_FOR_PIECES: &str = "strict_bytes_per_sync=true";
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
 
@@ -96,7 +94,7 @@ impl Layout {
 
 /// Returns the options of the database.
 pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &Arc<DiskRate>) -> Options {
-    let mut options = with_setting(WAIT_FOR_PIECES);
+    let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // Flushes all families together. Without a write-ahead log, a crash would
@@ -108,6 +106,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &Arc<DiskR
     options.set_table_cache_num_shard_bits(shards.ilog2().cast_signed());
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_max_subcompactions(1);
+    // Not `strict_bytes_per_sync`, whose system call fails under gVisor.
     options.set_bytes_per_sync(PIECE_BYTES as u64);
     options.set_writable_file_max_buffer_size(PIECE_BYTES as u64);
     // Let the kernel read ahead. Long scans open a new iterator for each step, so RocksDB's
@@ -129,12 +128,6 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &Arc<DiskR
         cache.clone(),
     ));
     options
-}
-
-fn with_setting(setting: &str) -> Options {
-    Options::default()
-        .get_options_from_string(setting)
-        .expect("RocksDB knows the option")
 }
 
 /// The size limit for the memtables of all families together. Their memory is charged to the block
@@ -169,7 +162,9 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
         Family::Log => DELAY_REWRITES,
         Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW,
     };
-    let mut family_options = with_setting(setting);
+    let mut family_options = Options::default()
+        .get_options_from_string(setting)
+        .expect("RocksDB knows the option");
     family_options.set_block_based_table_factory(&table(family, cache));
     family_options.set_write_buffer_size(match family {
         Family::Cur | Family::Log => options.write_buffer_bytes,

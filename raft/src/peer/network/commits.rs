@@ -1,7 +1,8 @@
 //! A follower without clients learns the commit index at most once per `INTERVAL`.
 //!
 //! That saves a message for each write, and lets the follower apply its entries in batches. Entries
-//! are never delayed. Neither is the commit of a membership change or of a leader's first entry.
+//! are never delayed. Nor is the commit of a membership change or of a leader's first entry that the
+//! same stream has carried.
 
 use crate::{
     peer::reports::Reports,
@@ -17,7 +18,8 @@ const INTERVAL: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Wraps the requests to `member`. It may drop those without entries, which openraft doesn't count.
+/// Wraps the requests to `member`. It may add and drop requests without entries, which openraft
+/// doesn't count.
 pub(super) fn batch_commits(
     requests: impl Stream<Item = Request> + Unpin,
     member: u64,
@@ -28,6 +30,7 @@ pub(super) fn batch_commits(
         reports,
         sent: None,
         urgent: None,
+        withheld: None,
         interval: Box::pin(sleep(Duration::ZERO)),
     };
     stream::unfold(
@@ -50,6 +53,8 @@ struct Commits {
     sent: Option<LogId>,
     /// The last entry whose commit must not wait.
     urgent: Option<LogId>,
+    /// A request with the commit that was taken out of the last one. openraft won't repeat it.
+    withheld: Option<Request>,
     /// Ends `INTERVAL` after `sent` was sent.
     interval: Pin<Box<Sleep>>,
 }
@@ -59,7 +64,10 @@ impl Commits {
         &mut self,
         requests: &mut (impl Stream<Item = Request> + Unpin),
     ) -> Option<Request> {
-        let mut request = requests.next().await?;
+        let mut request = match self.withheld.take() {
+            Some(withheld) => withheld,
+            None => requests.next().await?,
+        };
         loop {
             let called = self.reports.next_call();
             let is_special = |it: &&Entry| !matches!(it.payload, EntryPayload::Normal(_));
@@ -68,9 +76,13 @@ impl Commits {
             if !self.may_wait(request.leader_commit) {
                 return Some(request);
             }
-            if !request.entries.is_empty() {
-                // The commit of these entries will bring another request.
-                request.leader_commit = self.sent;
+            if let Some(last) = request.entries.last() {
+                self.withheld = Some(Request {
+                    vote: request.vote,
+                    prev_log_id: Some(last.log_id),
+                    entries: Vec::new(),
+                    leader_commit: std::mem::replace(&mut request.leader_commit, self.sent),
+                });
                 return Some(request);
             }
             tokio::select! {
@@ -131,9 +143,9 @@ mod tests {
             leader
         }
 
-        fn of_unwatched() -> Self {
+        fn of_unused_member() -> Self {
             Self::new(Some(FollowerStatus {
-                is_unwatched: true,
+                has_no_waiters: true,
                 ..FollowerStatus::default()
             }))
         }
@@ -165,7 +177,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_last_commit_of_an_interval_is_sent() {
-        let (mut leader, begun) = (Leader::of_unwatched(), Instant::now());
+        let (mut leader, begun) = (Leader::of_unused_member(), Instant::now());
         assert_eq!(leader.send(None, 2), None);
         assert_eq!(leader.send(Some(put()), 3), Some(1), "entries don't wait");
         assert_eq!(leader.send(None, 4), None);
@@ -179,6 +191,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_commit_that_came_with_entries_follows_them() {
+        let (mut leader, begun) = (Leader::of_unused_member(), Instant::now());
+        assert_eq!(leader.send(Some(put()), 9), Some(1));
+        let last = leader.sent.next().await.unwrap();
+        assert_eq!(
+            [last.prev_log_id, last.leader_commit],
+            [Some(log_id(1, 9)); 2]
+        );
+        assert_eq!(begun.elapsed(), INTERVAL);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn members_that_may_have_watchers_get_each_commit() {
         for status in [None, Some(FollowerStatus::default())] {
             assert_eq!(Leader::new(status).send(None, 2), Some(2));
@@ -187,7 +211,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_for_a_client_releases_the_commit() {
-        let mut leader = Leader::of_unwatched();
+        let mut leader = Leader::of_unused_member();
         assert_eq!(leader.send(None, 2), None);
         leader.reports.note_call(MEMBER + 1);
         assert_eq!(leader.ready(), None);
@@ -201,7 +225,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn commits_do_not_wait_until_a_special_entry_is_committed() {
-        let mut leader = Leader::of_unwatched();
+        let mut leader = Leader::of_unused_member();
         assert_eq!(leader.send(Some(EntryPayload::Blank), 2), Some(2));
         assert_eq!(leader.send(None, 9), Some(9));
         assert_eq!(leader.send(None, 10), None);
