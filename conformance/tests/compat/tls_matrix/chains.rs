@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::port::ReservedPort;
 use sternpost_conformance::process::Process;
@@ -72,6 +72,11 @@ impl Chains {
         });
         let presented = presented.collect();
         files.write("trusted.crt", trusted);
+        // OpenSSL 3.5 refuses a negative lifetime. One of zero days ends with its second.
+        let created = Instant::now();
+        wait::until("the expiry", LIMIT, || {
+            (created.elapsed().as_secs() > 0).then_some(())
+        });
         Self {
             good: sent(&server, 0),
             files,
