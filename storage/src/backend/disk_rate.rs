@@ -162,7 +162,9 @@ mod tests {
     }
 
     fn flush(db: &DB) {
-        db.put("key", "value").unwrap();
+        // Files with only one key would be moved instead of merged.
+        db.put("a", "value").unwrap();
+        db.put("z", "value").unwrap();
         db.flush().unwrap();
     }
 
