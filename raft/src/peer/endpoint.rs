@@ -295,7 +295,7 @@ impl Endpoint {
         self.parts.leader_contact.note(&result);
         failpoint!("raftBeforeFollowerSend");
         let (applied, room) = (self.parts.counters.applied(), self.parts.disks.space.room());
-        let has_no_waiters = !self.parts.faults.has_waiters();
+        let has_no_waiters = !self.parts.faults.take_has_waiters();
         Ok(pb::AppendResponse {
             is_stuck: self.parts.disks.may_get_stuck(),
             status: Some(self.parts.candidacy.status(applied, room, has_no_waiters)),

@@ -85,8 +85,8 @@ impl Observer for FaultReporter {
         self.observer.snapshot_transfer_ended(direction, took);
     }
 
-    fn has_waiters(&self) -> bool {
-        self.observer.has_waiters()
+    fn take_has_waiters(&self) -> bool {
+        self.observer.take_has_waiters()
     }
 
     fn removed(&self) {

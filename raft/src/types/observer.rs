@@ -38,9 +38,9 @@ pub trait Observer: Send + Sync + 'static {
     fn snapshot_transfer_began(&self, _direction: TransferDirection) {}
     /// A snapshot transfer has ended. The duration is `None` if the transfer was aborted.
     fn snapshot_transfer_ended(&self, _direction: TransferDirection, _took: Option<Duration>) {}
-    /// Whether clients watch or wait for entries on this member. If not, it may learn of commits a
-    /// little later. Called for each heartbeat.
-    fn has_waiters(&self) -> bool {
+    /// Whether clients watch this member, or have waited for an entry since the last call. If not,
+    /// the member may learn of commits a little later. Called once for each heartbeat.
+    fn take_has_waiters(&self) -> bool {
         false
     }
     /// This member was permanently removed from the cluster, and the process should exit. May be

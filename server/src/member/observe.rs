@@ -60,7 +60,7 @@ impl NodeObserver {
 }
 
 impl Observer for NodeObserver {
-    fn has_waiters(&self) -> bool {
+    fn take_has_waiters(&self) -> bool {
         self.role.has_waited.swap(false, Relaxed) || self.metrics.watch.watchers.get() > 0
     }
 
