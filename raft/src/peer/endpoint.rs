@@ -568,3 +568,6 @@ impl Endpoint {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests;

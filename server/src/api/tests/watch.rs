@@ -3,6 +3,7 @@
 use super::*;
 use crate::{
     actor::Actor,
+    member::NodeObserver,
     watch::{
         hub::{HubOptions, Hubs},
         session::End,
@@ -150,6 +151,23 @@ async fn an_event_has_all_its_fields() {
     assert_eq!(first.events, [event(pair("1", 2, 1), None)]);
     let before = Some(pair("1", 2, 1));
     assert_eq!(second.events, [event(pair("2", 3, 2), before)]);
+    server.stop().await;
+}
+
+/// A leader delays the commits of a member that reports no waiters.
+#[tokio::test]
+async fn a_waiting_call_is_reported_once_and_a_watcher_each_time() {
+    let server = TestServer::start().await;
+    let member = &server.member;
+    let observer = NodeObserver::new(&member.config, &member.metrics, &member.role);
+    let two_heartbeats = || [observer.take_has_waiters(), observer.take_has_waiters()];
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    member.wait_applied(0, deadline).await.unwrap();
+    assert_eq!(two_heartbeats(), [true, false]);
+    let mut test_stream = server.watch().await;
+    test_stream.create(key("a")).await;
+    server.wait_for_gauges(1, 1).await;
+    assert_eq!(two_heartbeats(), [true, true]);
     server.stop().await;
 }
 
