@@ -132,12 +132,12 @@ fn context(
     let observer = Arc::new(faults.clone());
     let place = DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path);
     let permit = ConsensusPermit::new(place, faults.clone());
-    let space = Arc::new(Space::new(machine.flusher(), counters.clone()));
+    let pace = options.storage.pace.clone();
+    let space = Arc::new(Space::new(machine.flusher(), counters.clone(), pace));
     let snapshots = Snapshots::new(
         state.stores.clone(),
         machine.flusher(),
         space.clone(),
-        options.storage.pace.clone(),
         observer,
     );
     let origin = Arc::new(OriginCheck::new(

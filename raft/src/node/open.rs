@@ -20,8 +20,7 @@ impl RaftNode {
     /// Opens the log and the state machine, replays the entries that a crash left unapplied, and
     /// starts the node's threads. Returns before a leader is elected.
     pub fn open(mut options: NodeOptions) -> Result<Self, OpenError> {
-        let faults = FaultReporter::new(Arc::default(), options.observer.clone());
-        options.storage.pace = faults.counters().disk_pace.clone();
+        let faults = FaultReporter::new(options.storage.pace.clone(), options.observer.clone());
         let wal = WalOptions {
             dir: options.wal_dir.clone(),
             segment_bytes: SEGMENT_BYTES,

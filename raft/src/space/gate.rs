@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use sternpost_proto::internal::Room;
-use sternpost_storage::Flusher;
+use sternpost_storage::{DiskPace, Flusher};
 
 /// With this much room, no write needs a check. Memtables and proposals in flight are smaller.
 const ROOMY_BYTES: u64 = 1 << 30;
@@ -35,6 +35,7 @@ pub struct NoRoom;
 pub struct Space {
     pub(super) flusher: Flusher,
     counters: Arc<NodeCounters>,
+    pub(crate) pace: Arc<DiskPace>,
     /// `None` for a store without files.
     measured: Mutex<Option<Budget>>,
     pub(super) is_roomy: AtomicBool,
@@ -48,10 +49,11 @@ pub struct Space {
 }
 
 impl Space {
-    pub(crate) fn new(flusher: Flusher, counters: Arc<NodeCounters>) -> Self {
+    pub(crate) fn new(flusher: Flusher, counters: Arc<NodeCounters>, pace: Arc<DiskPace>) -> Self {
         Self {
             flusher,
             counters,
+            pace,
             measured: Mutex::new(None),
             is_roomy: AtomicBool::new(true),
             is_wanted: AtomicBool::new(false),
@@ -87,7 +89,7 @@ impl Space {
                 return Err(NoRoom);
             }
             self.is_wanted.store(true, Relaxed);
-            self.counters.disk_pace.hurry();
+            self.pace.hurry();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -128,7 +130,7 @@ impl Space {
     /// Delays committed entries of this size for a rewrite. A member with more room has admitted them.
     pub(crate) async fn wait_for_entries(&self, bytes: usize) {
         while bytes > SMALL_ENTRIES_BYTES && self.starves_rewrite() && self.counters.is_running() {
-            self.counters.disk_pace.hurry();
+            self.pace.hurry();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -19,7 +19,7 @@ use std::{
     },
 };
 use sternpost_storage::layout;
-use sternpost_storage::{DiskPace, Flusher, ReplacedStore, StoreSummary};
+use sternpost_storage::{Flusher, ReplacedStore, StoreSummary};
 
 /// The snapshot type that openraft passes around: either a local snapshot to be sent, or a received
 /// snapshot to be installed.
@@ -88,7 +88,6 @@ pub(crate) struct Snapshots {
     pub(crate) flusher: Flusher,
     /// The space on the volume of the stores.
     pub(crate) space: Arc<Space>,
-    pub(crate) pace: Arc<DiskPace>,
     observer: Arc<dyn Observer>,
     pins: Arc<LogPins>,
     next_send_id: AtomicU64,
@@ -106,14 +105,12 @@ impl Snapshots {
         stores: Stores,
         flusher: Flusher,
         space: Arc<Space>,
-        pace: Arc<DiskPace>,
         observer: Arc<dyn Observer>,
     ) -> Self {
         Self {
             stores,
             flusher,
             space,
-            pace,
             observer,
             pins: Arc::default(),
             next_send_id: AtomicU64::new(0),

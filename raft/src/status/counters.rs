@@ -8,12 +8,11 @@ use crate::types::ProposeError;
 use parking_lot::Mutex;
 use std::{
     sync::{
-        Arc, LazyLock,
+        LazyLock,
         atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
     time::Instant,
 };
-use sternpost_storage::DiskPace;
 
 /// The maximum number of committed but unapplied entries. Above it, new proposals are refused,
 /// because their responses would come too late anyway. etcd has the same limit.
@@ -53,8 +52,6 @@ pub(crate) struct NodeCounters {
     applying: WriteTracker,
     /// See [`NodeCounters::set_last_tick`]; 0 for never.
     last_tick_us: AtomicU64,
-    /// Shared with the store.
-    pub(crate) disk_pace: Arc<DiskPace>,
 }
 
 impl NodeCounters {

@@ -3,19 +3,24 @@
 use super::counters::NodeCounters;
 use crate::types::{Observer, TransferDirection};
 use std::sync::Arc;
-use sternpost_storage::{Applied, Entry};
+use sternpost_storage::{Applied, DiskPace, Entry};
 
 /// Reports the first fatal fault, and stops the node. Later faults are ignored.
 #[derive(Clone)]
 pub(crate) struct FaultReporter {
     counters: Arc<NodeCounters>,
+    pace: Arc<DiskPace>,
     observer: Arc<dyn Observer>,
 }
 
 impl FaultReporter {
-    /// Creates a reporter that notifies `observer` and marks `counters` as failed.
-    pub(crate) fn new(counters: Arc<NodeCounters>, observer: Arc<dyn Observer>) -> Self {
-        Self { counters, observer }
+    /// Creates a reporter that notifies `observer`, and reports the log's syncs to the store's `pace`.
+    pub(crate) fn new(pace: Arc<DiskPace>, observer: Arc<dyn Observer>) -> Self {
+        Self {
+            counters: Arc::default(),
+            pace,
+            observer,
+        }
     }
 
     /// The node's counters, which a fault marks as failed.
@@ -37,7 +42,7 @@ impl FaultReporter {
 /// fault. Measurements are forwarded to the wrapped observer.
 impl Observer for FaultReporter {
     fn log_synced(&self, took: std::time::Duration) {
-        self.counters.disk_pace.log_synced(took);
+        self.pace.log_synced(took);
         self.observer.log_synced(took);
     }
 
@@ -124,11 +129,9 @@ mod tests {
                 self.0.lock().push(text.to_owned());
             }
         }
-        let (counters, texts) = (
-            Arc::new(NodeCounters::default()),
-            Arc::new(Texts::default()),
-        );
-        let reporter = FaultReporter::new(counters.clone(), texts.clone());
+        let texts = Arc::new(Texts::default());
+        let reporter = FaultReporter::new(Arc::default(), texts.clone());
+        let counters = reporter.counters();
         reporter.raise("one");
         reporter.raise("two");
         counters.stop();

@@ -91,7 +91,7 @@ impl Upload {
         let have = have.blocking_recv().map_err(gone)?;
         let mut pieces = ChunkSender {
             uploads,
-            pace: snapshots.pace.clone(),
+            pace: snapshots.space.pace.clone(),
             sent: 0,
         };
         for (number, file) in checkpoint.files.iter().enumerate() {
