@@ -220,3 +220,42 @@ impl Drop for Admitted<'_> {
         self.0.admitted.fetch_sub(self.1, Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use sternpost_storage::StateMachine;
+
+    /// A full volume, on which a rewrite is freeing space.
+    fn full_volume() -> Space {
+        let flusher = StateMachine::in_memory().flusher();
+        let space = Space::new(flusher, Arc::default(), Arc::default());
+        let mut budget = Budget {
+            may_gain: true,
+            is_rewriting: true,
+            ..Budget::default()
+        };
+        budget.disk.step_bytes = 1 << 20;
+        space.publish(budget);
+        space
+    }
+
+    #[tokio::test]
+    async fn a_write_that_waits_for_space_hurries_the_rewrite() {
+        let space = full_volume();
+        assert!(!space.pace.was_hurried());
+        assert_eq!(space.wait_until_fits(Growth::Put(1)).now_or_never(), None);
+        assert!(space.pace.was_hurried());
+    }
+
+    #[tokio::test]
+    async fn entries_that_wait_for_space_hurry_the_rewrite() {
+        let space = full_volume();
+        let waits = |bytes| space.wait_for_entries(bytes).now_or_never().is_none();
+        assert!(!waits(SMALL_ENTRIES_BYTES));
+        assert!(!space.pace.was_hurried());
+        assert!(waits(SMALL_ENTRIES_BYTES + 1));
+        assert!(space.pace.was_hurried());
+    }
+}

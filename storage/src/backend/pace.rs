@@ -80,6 +80,12 @@ impl DiskPace {
         self.rule().hurried_until = Some(Instant::now() + PERIOD);
     }
 
+    /// Whether [`Self::hurry`] was ever called.
+    #[cfg(feature = "testing")]
+    pub fn was_hurried(&self) -> bool {
+        self.rule().hurried_until.is_some()
+    }
+
     pub(super) fn count_written(&self, bytes: usize) {
         self.written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
