@@ -56,7 +56,7 @@ impl TakeoverCheck {
     }
 
     /// Like [`Self::compare`], for a leader's request. Also refuses a leader whose takeover is
-    /// outdated: a leader resumes after a restart without asking for votes.
+    /// outdated, since a quorum of outdated members can elect it without this member's vote.
     pub(super) fn admit_leader(&self, request: &pb::AppendRequest) -> Result<(), PeerError> {
         let confirmed = request.confirmed_etcd_term;
         // A leader that runs an earlier version names only its confirmed term.
