@@ -17,13 +17,14 @@ from collections.abc import Iterator
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 METRICS_INTRO = """
-A metric with labels may be absent until its first event. The following ones also need a feature.
+A metric with labels may be absent until its first event. The metrics in the following table
+are exported only if their feature is in use.
 
 | metrics | exported |
 |---|---|
 | `sternpost_mixed_*` | by a member that has started in mixed mode |
 | `sternpost_prefix_quota_used_percent` | once `sternpost limit` has set a quota |
-| `sternpost_tls_*` | with certificates; `side` is `client` or `peer` |
+| `sternpost_tls_*` | if TLS is configured. The label `side` is `client` or `peer` |
 | `sternpost_usage_*` | with `--sternpost-usage` or `--sternpost-console` |
 | `grpc_server_handling_seconds` | with `--metrics=extensive` |
 """
@@ -131,9 +132,9 @@ def metrics(server: str) -> Iterator[str]:
 def findings(server: str) -> Iterator[str]:
     yield (
         "[`sternpost doctor`](../operating/inspecting.md#doctor) reports these findings. A "
-        "critical one affects clients or endangers data now, and a warning needs attention soon. "
-        "The `switch-*` checks run only with `--ready-to-switch`. In the advice, `…` stands for "
-        "a value that the doctor fills in."
+        "critical finding affects clients or endangers data now, and a warning needs attention "
+        "soon. The `switch-*` checks run only with `--ready-to-switch`. In the advice, `…` stands "
+        "for a value that the doctor fills in."
     )
     found = {}
     for (check, severity, advice), text in json.loads(run(server, "print-reference"))["findings"]:

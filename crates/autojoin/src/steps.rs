@@ -12,7 +12,7 @@ pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 pub struct StepLog {
     /// The steps that this member has taken.
     pub steps: IntCounterVec,
-    /// 1 while this process waits to become a member.
+    /// 1 while this process waits to become a member through --sternpost-join.
     pub waiting: IntGauge,
     /// The number of processes with the data of another cluster.
     pub conflicts: IntGauge,
@@ -22,7 +22,7 @@ impl Default for StepLog {
     fn default() -> Self {
         let options = Opts::new(
             "sternpost_membership_steps_total",
-            "Steps of automatic membership that this member has taken.",
+            "Actions that this member has taken for --sternpost-join, such as adding or promoting a member.",
         );
         let steps = IntCounterVec::new(options, &["step"]).expect("the names are valid");
         for step in [
@@ -32,7 +32,7 @@ impl Default for StepLog {
         }
         let waiting = IntGauge::new(
             "sternpost_membership_waiting",
-            "1 while this process waits to become a member.",
+            "1 while this process waits to become a member through --sternpost-join.",
         );
         let conflicts = IntGauge::new(
             "sternpost_membership_conflicts",

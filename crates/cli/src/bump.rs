@@ -8,8 +8,8 @@ use sternpost_backup::unused_revision;
 /// Flags that keep a restored cluster from using revisions again.
 #[derive(Args, Debug, Default)]
 pub struct BumpFlags {
-    /// Continue above all revisions that clients can have seen, and compact, so that clients list
-    /// again
+    /// Continue at a revision above any that clients can have seen, and compact the history, so
+    /// that watching clients list their keys again
     #[arg(long, value_name = "true|false", default_value = "false", num_args = 0..=1,
         require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     raise_revision: bool,

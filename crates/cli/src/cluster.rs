@@ -24,9 +24,9 @@ pub enum ClusterCommand {
 
 /// Restarts a cluster that has lost its quorum, using the newest data of members and backups
 ///
-/// Shows the state of each member and of the backups, and the plan, then asks for confirmation. The
-/// flags default to the server's environment variables ETCD_STERNPOST_JOIN and ETCD_PEER_*, so no
-/// flags are needed inside a member's container.
+/// Shows the state of each member and of the backups. Then shows its plan, and asks for
+/// confirmation. The flags default to the server's environment variables ETCD_STERNPOST_JOIN and
+/// ETCD_PEER_*, so no flags are needed inside a member's container.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -45,7 +45,8 @@ pub struct Recover {
     /// Source of the data
     #[arg(long, value_enum, default_value = "newest", value_name = "SOURCE")]
     from: Source,
-    /// Don't raise the revision and compact; clients that watch or cache must then be restarted
+    /// Neither raise the revision nor compact the history. You must then restart all clients that
+    /// watch or cache keys
     #[arg(long)]
     keep_revision: bool,
     /// CA bundle for the members' peer certificates

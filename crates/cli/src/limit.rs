@@ -30,8 +30,8 @@ const KINDS: [Kind; 4] = [
 
 /// Slows a client or a prefix down, or gives a prefix a quota
 ///
-/// Rules are stored in the cluster, and need the role root if authentication is enabled. No rule
-/// applies to this command. `top` shows who causes a load.
+/// The rules are stored in the cluster. This command needs the role root if authentication is
+/// enabled, and no rule slows it down. `top` shows who causes a load.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -64,9 +64,10 @@ struct Target {
 
 /// Sets rules, or changes their limits
 ///
-/// A request above a rate waits; each member allows the whole rate. A write that would grow a prefix
-/// beyond its quota fails with ResourceExhausted. Deletions and small conditional updates pass.
-/// With --warn or --for, the permanent rule of the same kind, client and prefix is kept.
+/// A request that exceeds a rate waits. Each member enforces the rate separately, so a client that
+/// uses three members gets three times the rate. A write that would grow a prefix beyond its quota
+/// fails with ResourceExhausted. Deletions and small conditional updates still succeed. A rule set
+/// with --warn or --for doesn't remove an existing permanent rule.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
 #[command(after_help = "\
@@ -77,22 +78,24 @@ Examples:
 pub struct Set {
     #[command(flatten)]
     target: Target,
-    /// Puts, deletions, and grants and revocations of leases per second
+    /// Writes per second: puts, deletions, lease grants and lease revocations
     #[arg(long, group = "limits", value_name = "NUMBER")]
     writes: Option<u64>,
     /// Bytes that ranges return per second; watches don't count
     #[arg(long, group = "limits", value_name = "SIZE", value_parser = size)]
     read_bytes: Option<u64>,
-    /// Length of the current keys and values with the prefix; old revisions don't count
+    /// Total size of the current keys and values with the prefix; old revisions don't count
     #[arg(long, group = "limits", value_name = "SIZE", value_parser = size)]
     quota_bytes: Option<u64>,
     /// Number of current keys with the prefix
     #[arg(long, group = "limits", value_name = "NUMBER")]
     quota_keys: Option<u64>,
-    /// Time for which the rates replace the permanent ones, such as 30m or 1d [default: forever]
+    /// How long these rates apply, such as 30m or 1d. Afterwards, any permanent rates apply again
+    /// [default: forever]
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     lifetime: Option<Duration>,
-    /// Only report what exceeds the rules, in the metrics and in the log or the doctor's findings
+    /// Don't enforce the rules, but report when they are exceeded. Rates are reported in the log,
+    /// quotas by `doctor`, and both in the metrics
     #[arg(long)]
     warn: bool,
     #[command(flatten)]

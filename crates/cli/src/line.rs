@@ -50,7 +50,8 @@ pub struct CommandLine {
         default_value = "simple"
     )]
     pub write_out: String,
-    /// Accepted for compatibility with etcdutl and ignored: a locked file causes an immediate error
+    /// Accepted for compatibility with etcdutl and ignored: the commands fail at once on a locked
+    /// file instead of waiting
     #[arg(long = "timeout", global = true, help_heading = GLOBAL, value_name = "DURATION")]
     _timeout: Option<String>,
     /// The command; without one, the help text is printed.

@@ -23,7 +23,8 @@ pub struct MemberFlags {
     /// Token that distinguishes clusters with the same URLs [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     pub initial_cluster_token: Option<String>,
-    /// URLs at which the other members reach this one [default: http://localhost:2380, which a single member replaces at its first start]
+    /// URLs at which the other members reach this one. Without this flag, a single member uses the
+    /// URLs that it advertises at its first start [default: http://localhost:2380]
     #[arg(long, value_name = "URLS")]
     pub initial_advertise_peer_urls: Option<String>,
 }

@@ -39,7 +39,8 @@ pub struct Migrate {
     /// Finish as soon as the copy is complete, without waiting for Ctrl-C
     #[arg(long)]
     pub now: bool,
-    /// Make the source refuse writes during the final step of the copy
+    /// Raise the NOSPACE alarm in the source cluster for the final step of the copy, so that it
+    /// refuses puts
     #[arg(long)]
     stop_writes: bool,
     #[command(flatten)]

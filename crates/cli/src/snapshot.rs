@@ -64,8 +64,9 @@ pub struct Status {
     file: PathBuf,
 }
 
-/// Restore all members of a new cluster from the same file, each with its own --name and all with
-/// the same --initial-cluster. Then start each member with the same flags.
+/// Restores one member of a new cluster. Restore every member from the same file, each with its own
+/// --name and all with the same --initial-cluster. Then start each member with the flags that you
+/// restored it with.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -78,8 +79,8 @@ Examples:
     --initial-advertise-peer-urls http://10.0.0.1:2380 \\
     --initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380")]
 pub struct Restore {
-    /// Snapshot file, the directory or URL of backups, or the data directory of a stopped member,
-    /// which is read as far as it is intact and never changed
+    /// Snapshot file, directory or URL of backups, or data directory of a stopped member. A data
+    /// directory is never changed. If it is damaged, its intact part is restored
     #[arg(value_name = "FILE|URL|DIR", value_hint = clap::ValueHint::AnyPath)]
     file: PathBuf,
     /// Raft log directory of the stopped member, if it used --wal-dir

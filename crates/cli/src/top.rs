@@ -22,10 +22,10 @@ const KEYS_SHOWN: usize = 5;
 
 /// Shows live rates of requests, bytes, errors and latency on all members, and the hottest keys
 ///
-/// Any one endpoint is enough, and the members need no flag. In a terminal, the table is refreshed
-/// until you press Ctrl-C. Otherwise, and with -w json, it is printed once. The heaviest load comes
-/// first. WAITING counts the calls that have no response yet. `limit set --client`
-/// takes a name from the columns CLIENT or FROM.
+/// One endpoint is enough to see all members, and no server flag is needed. In a terminal, the
+/// table is refreshed until you press Ctrl-C. Otherwise, and with -w json, it is printed once. The
+/// heaviest load comes first. WAITING counts the calls that have no response yet. To slow a client
+/// down, pass its name from the column CLIENT or FROM to `limit set --client`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

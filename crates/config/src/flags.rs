@@ -204,9 +204,9 @@ flags! {
     name: String as Text = "default" => Supported;
     /// Data directory; created with mode 0700. Default: ${name}.etcd.
     data_dir: PathBuf as Path = "" => Supported;
-    /// Raft log directory, such as on a separate disk. Default: member/wal in --data-dir.
+    /// Directory of the raft log, which may be on a separate disk. Default: member/wal in --data-dir.
     wal_dir: PathBuf as Path = "" => Supported;
-    /// Entries between flushes of the store to disk. From 10000 up, the limit is 20000.
+    /// Maximum number of log entries between two flushes of the store to disk. Any value of 10000 or more acts as 20000.
     snapshot_count: u64 as Uint = "10000" => Supported;
     /// Number of log entries kept so that slow followers can catch up.
     snapshot_catchup_entries: u64 as Uint = "5000" => Supported;
@@ -214,41 +214,41 @@ flags! {
     heartbeat_interval: Duration as Millis = "100" => Supported;
     /// Election timeout in milliseconds; at least 5 heartbeat intervals, at most 50000.
     election_timeout: Duration as Millis = "1000" => Supported;
-    /// Shorten the wait before the first election. No effect: there is no such wait.
+    /// Shorten the wait before the first election. No effect: Sternpost has no such wait.
     initial_election_tick_advance: bool as Bool = "true" => NotApplicable;
     /// URLs to listen on for traffic from other members.
     listen_peer_urls: Vec<Url> as Urls = "http://localhost:2380" => Supported;
     /// URLs to listen on for client traffic: gRPC and HTTP.
     listen_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Supported;
-    /// URLs to listen on for client HTTP only; --listen-client-urls then serves gRPC only.
+    /// URLs to listen on for clients' HTTP requests. If this flag is set, --listen-client-urls serves only gRPC.
     listen_client_http_urls: Vec<Url> as Urls = "" => Supported;
     /// Additional URLs to listen on for /metrics, /health, /livez and /readyz.
     listen_metrics_urls: Vec<Url> as Urls = "" => Supported;
     /// Number of snapshot files to keep. Sternpost has no snapshot files.
     max_snapshots: u64 as Uint = "5" => Ignored;
-    /// Number of log files to keep. No effect: segments are recycled as soon as possible.
+    /// Number of log files to keep. No effect: Sternpost reuses a log file as soon as its entries are no longer needed.
     max_wals: u64 as Uint = "5" => NotApplicable;
     /// Lock all memory, so that the system doesn't swap it out.
     memory_mlock: bool as Bool = "false" => Supported;
-    /// Storage quota in bytes, above which writes are refused; 0: 2 GiB, negative: no limit.
+    /// Storage quota in bytes, above which writes are refused. 0 means 2 GiB, and a negative value means no limit.
     quota_backend_bytes: i64 as Int = "0" => Supported;
     /// Type of bbolt's free list: array or map. Sternpost doesn't use bbolt.
     backend_bbolt_freelist_type: String as Text = "map" => Ignored;
-    /// Maximum time before a backend commit. No effect: each applied batch is one commit.
+    /// Maximum time before a backend commit. No effect: Sternpost commits each batch of log entries as it applies the batch.
     backend_batch_interval: Duration as GoDuration = "0s" => NotApplicable;
-    /// Maximum operations per backend commit. No effect: each applied batch is one commit.
+    /// Maximum operations per backend commit. No effect: Sternpost commits each batch of log entries as it applies the batch.
     backend_batch_limit: i64 as Int = "0" => NotApplicable;
     /// Maximum number of operations in a transaction.
     max_txn_ops: usize as Size = "128" => Supported;
     /// Maximum size of a request in bytes.
     max_request_bytes: usize as Size = "1572864" => Supported;
-    /// Maximum number of concurrent streams on a client connection; 0: no limit.
+    /// Maximum number of concurrent streams on a client connection. 0 means no limit.
     max_concurrent_streams: u32 as Uint32 = "4294967295" => Supported;
-    /// Minimum interval between client keepalive pings. Sternpost uses HTTP/2 limits instead.
+    /// Minimum interval between client keepalive pings. Sternpost also accepts more frequent pings.
     grpc_keepalive_min_time: Duration as GoDuration = "5s" => Ignored;
-    /// Interval of the server's keepalive pings to idle clients; 0: no pings.
+    /// Interval of the server's keepalive pings to idle clients. 0 turns the pings off.
     grpc_keepalive_interval: Duration as GoDuration = "2h0m0s" => Supported;
-    /// Time to wait for a keepalive ping response before closing the connection; 0: no pings.
+    /// Time to wait for a keepalive ping response before closing the connection. 0 turns the pings off.
     grpc_keepalive_timeout: Duration as GoDuration = "20s" => Supported;
     /// Listen with SO_REUSEPORT.
     socket_reuse_port: bool as Bool = "false" => Supported at "socket-options.reuse-port";
@@ -256,9 +256,9 @@ flags! {
     socket_reuse_address: bool as Bool = "false" => Supported at "socket-options.reuse-address";
     /// Serve the JSON gRPC gateway under /v3/.
     enable_grpc_gateway: bool as Bool = "true" => Supported;
-    /// Peer read timeout. No effect: a silent connection is opened again after 5 seconds.
+    /// Peer read timeout. No effect: Sternpost always reconnects to a peer after 5 seconds of silence.
     raft_read_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
-    /// Peer write timeout. No effect: a silent connection is opened again after 5 seconds.
+    /// Peer write timeout. No effect: Sternpost always reconnects to a peer after 5 seconds of silence.
     raft_write_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
 
     Clustering:
@@ -268,21 +268,21 @@ flags! {
     initial_cluster: Vec<InitialPeer> as Cluster = "" => Supported;
     /// Whether to create a new cluster ("new") or to join a running one ("existing").
     initial_cluster_state: ClusterState as ClusterState = "new" => Supported;
-    /// Token hashed into a new cluster's IDs, to distinguish clusters with the same URLs.
+    /// Token from which a new cluster derives its IDs. Give clusters with the same URLs different tokens.
     initial_cluster_token: String as Text = "etcd-cluster" => Supported;
     /// Bootstrap, join and scale the cluster automatically. Takes the peer URLs of all members, or one URL whose host name resolves to all of them. Not in etcd.
     sternpost_join: Vec<Url> as Urls = "" => Supported;
-    /// Intended number of members with --sternpost-join; a new cluster waits for this many. Not in etcd.
+    /// Number of members that --sternpost-join maintains. A new cluster waits for this many members before it starts. Not in etcd.
     sternpost_cluster_size: u64 as Uint = "3" => Supported;
     /// Kubernetes StatefulSet whose replica count overrides --sternpost-cluster-size. Not in etcd.
     sternpost_statefulset: String as Text = "" => Supported;
-    /// With --sternpost-join, replace members that have lost or older data. Not in etcd.
+    /// With --sternpost-join, replace a member that has lost its data, or that starts on an outdated copy of its data. Not in etcd.
     sternpost_replace_lost_members: bool as Bool = "false" => Supported;
-    /// With --sternpost-join, let a rolling restart turn on peer TLS: a member that is listed with an http:// URL also accepts plaintext, until all members have TLS. Not in etcd.
+    /// With --sternpost-join, let a rolling restart turn on peer TLS. Until all members have TLS, a member that the member list shows with an http:// URL also accepts plaintext. Not in etcd.
     sternpost_peer_tls_rollout: bool as Bool = "false" => Supported;
-    /// The leader transfers leadership to a healthy voter with a higher priority. May be negative. Not in etcd.
+    /// This member's priority for becoming the leader, which may be negative. The leader hands over to a healthy voter whose priority is higher than its own. Not in etcd.
     sternpost_leader_priority: i64 as Int = "0" => Supported;
-    /// How long this member ignores leader priorities after move-leader has chosen it. Not in etcd.
+    /// How long this member ignores leader priorities after `etcdctl move-leader` has made it the leader. Not in etcd.
     sternpost_move_leader_hold: Duration as GoDuration = "5m0s" => Supported;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Supported;
@@ -312,7 +312,7 @@ flags! {
     discovery_user: String as Text = "" => Supported at "discovery-config.auth.username";
     /// Password for the discovery service.
     discovery_password: String as Text = "" => Supported at "discovery-config.auth.password";
-    /// Action if discovery fails. The server always exits.
+    /// What to do if discovery fails. Sternpost always exits in that case.
     discovery_fallback: String as Text = "exit" => Ignored at "";
     /// DNS domain whose SRV records list the members.
     discovery_srv: String as Text = "" => Supported;
@@ -322,7 +322,7 @@ flags! {
     strict_reconfig_check: bool as Bool = "true" => Supported;
     /// Run a pre-vote before each election. Always on in Sternpost.
     pre_vote: bool as Bool = "true" => Supported;
-    /// History to keep: a duration such as "5m", or a number of hours or revisions; 0: all.
+    /// How much history to keep. In periodic mode, give a duration such as "5m" or a number of hours. In revision mode, give a number of revisions. 0 turns auto-compaction off.
     auto_compaction_retention: Retention as Retention = "0" => Supported;
     /// Whether --auto-compaction-retention counts time or revisions.
     auto_compaction_mode: AutoCompactionMode as AutoCompactionMode = "periodic" => Supported;
@@ -360,7 +360,7 @@ flags! {
     peer_client_key_file: PathBuf as Path = "" => Supported at "peer-transport-security.client-key-file";
     /// CA bundle for the members' certificates; if set, members must present a certificate.
     peer_trusted_ca_file: PathBuf as Path = "" => Supported at "peer-transport-security.trusted-ca-file";
-    /// The default of --peer-trusted-ca-file, if this file exists at startup. Not in etcd.
+    /// CA bundle to use if --peer-trusted-ca-file is not set. It is ignored if the file doesn't exist at startup. Not in etcd.
     sternpost_peer_default_ca_file: PathBuf as Path = "" => Supported;
     /// Allowed common names; a peer certificate must have one of them.
     peer_cert_allowed_cn: Vec<String> as List = "" => Supported at "peer-transport-security.allowed-cn";
@@ -372,39 +372,39 @@ flags! {
     self_signed_cert_validity: u64 as Uint = "1" => Supported;
     /// Revocation list for the members' certificates.
     peer_crl_file: PathBuf as Path = "" => Supported at "";
-    /// Don't compare a member's certificate with the address it connects from.
+    /// Don't check that a connecting member's address is listed in its certificate.
     peer_skip_client_san_verification: bool as Bool = "false" => Supported at "peer-transport-security.skip-client-san-verification";
     /// Cipher suites for TLS 1.2, by their names in Go.
     cipher_suites: Vec<String> as List = "" => Supported;
     /// Minimum TLS version: TLS1.2 or TLS1.3.
     tls_min_version: String as Text = "TLS1.2" => Supported;
-    /// Maximum TLS version: TLS1.2 or TLS1.3; empty: the newest.
+    /// Maximum TLS version: TLS1.2 or TLS1.3. The default is the newest version.
     tls_max_version: String as Text = "" => Supported;
-    /// Origins that browsers may send requests from (CORS); "*": all.
+    /// Origins that browsers may send requests from (CORS). "*" allows all origins.
     cors: Vec<String> as List = "*" => Supported;
-    /// Accepted host names in HTTP requests without TLS; "*": all.
+    /// Host names that are accepted in HTTP requests without TLS. "*" accepts all names.
     host_whitelist: Vec<String> as List = "*" => Supported;
 
     Auth:
-    /// Enable authentication before serving clients; if the root user is missing, create it with the password in this file. Not in etcd.
+    /// File with the password for the user root. The member enables authentication before it serves clients. If root doesn't exist yet, the member creates it with this password. Not in etcd.
     sternpost_root_password_file: PathBuf as Path = "" => Supported;
     /// At each start, set root's password to the one in --sternpost-root-password-file. Not in etcd.
     sternpost_reset_root_password: bool as Bool = "false" => Supported;
     /// Type of token: "simple", or "jwt" with its options.
     auth_token: AuthToken as AuthToken = "simple" => Supported;
-    /// bcrypt cost of password hashes, from 4 to 31; each increment doubles the time of a login.
+    /// bcrypt cost of password hashes, from 4 to 31. Raising it by one doubles the time that a login takes.
     bcrypt_cost: u64 as Uint = "10" => Supported;
-    /// Time to live of a simple token after its last use, in seconds; 0: 300.
+    /// Time to live of a simple token after its last use, in seconds. 0 means 300.
     auth_token_ttl: Duration as Seconds = "300" => Supported;
 
     Monitoring:
-    /// Web console at /console/ on client and metrics URLs; implies --sternpost-usage. Not in etcd.
+    /// Serve the web console at /console/ on the client and metrics URLs. The console also turns on --sternpost-usage. Not in etcd.
     sternpost_console: ConsoleMode as ConsoleMode = "off" => Supported;
-    /// Track space and traffic by prefix and client in the background; adds metrics. Not in etcd.
+    /// Track the space and traffic of each key prefix and the traffic of each client, and export them as metrics. Not in etcd.
     sternpost_usage: bool as Bool = "false" => Supported;
     /// Serve CPU profiles at /debug/pprof/profile on client URLs, without authentication.
     enable_pprof: bool as Bool = "false" => Supported;
-    /// Level of detail; "extensive" adds a latency histogram for each RPC.
+    /// Level of detail of the metrics. "extensive" adds a latency histogram for each RPC.
     metrics: MetricsLevel as MetricsLevel = "basic" => Supported;
 
     Logging:
@@ -418,37 +418,37 @@ flags! {
     log_format: LogFormat as LogFormat = "json" => Supported;
     /// Rotate the log file. Requires a single file in --log-outputs.
     enable_log_rotation: bool as Bool = "false" => Supported;
-    /// Rotation settings: maxsize in MiB (0: 100), maxage in days and maxbackups (0: no limit).
+    /// Settings for log rotation. maxsize is in MiB, and 0 means 100. maxage is in days. For maxage and maxbackups, 0 means no limit.
     log_rotation_config_json: String as Text = "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}" => Supported;
-    /// Log a warning for unary requests that take longer than this; 0: 300ms.
+    /// Log a warning for unary requests that take longer than this. 0 means 300ms.
     warning_unary_request_duration: Duration as Threshold = "300ms" => Supported;
     /// Log a warning if applying a batch of entries takes longer than this.
     warning_apply_duration: Duration as Threshold = "100ms" => Supported;
 
     Tracing:
-    /// Export OpenTelemetry spans of gRPC calls, as part of the caller's trace if there is one.
+    /// Export OpenTelemetry spans of gRPC calls. If the caller has started a trace, the spans become part of that trace.
     enable_distributed_tracing: bool as Bool = "false" => Supported;
-    /// The collector's OTLP/gRPC address, without TLS: HOST:PORT or unix:PATH.
+    /// The collector's OTLP/gRPC address, as HOST:PORT or unix:PATH. The connection doesn't use TLS.
     distributed_tracing_address: String as Text = "localhost:4317" => Supported;
-    /// Service name in traces; use the same on all members.
+    /// Service name in traces. Use the same name on all members.
     distributed_tracing_service_name: String as Text = "etcd" => Supported;
-    /// Instance ID in traces; use a different one on each member.
+    /// Instance ID in traces. Use a different ID on each member.
     distributed_tracing_instance_id: String as Text = "" => Supported;
-    /// Calls to sample per million that belong to no trace yet; 0: only what the caller samples.
+    /// How many calls per million to trace. A call that is already part of a trace follows its caller's sampling decision instead, even if this rate is 0.
     distributed_tracing_sampling_rate: i64 as Int = "0" => Supported;
 
     Features:
     /// Feature gates, as Name=true,Name=false.
     feature_gates: Features as Features = "" => Supported;
-    /// Interval at which the members' HashKV hashes are compared; 0: never.
+    /// Interval at which the members' data is compared by its hash (HashKV). 0 turns this check off.
     corrupt_check_time: Duration as GoDuration = "0s" => Supported;
-    /// Interval of compaction hash checks. No effect: members always compare state digests.
+    /// Interval of compaction hash checks. No effect: Sternpost members always compare checksums of the changes that they have applied.
     compact_hash_check_time: Duration as GoDuration = "1m0s" => NotApplicable;
-    /// Revisions removed in one step of a compaction; 0: 1000.
+    /// Revisions removed in one step of a compaction. 0 means 1000.
     compaction_batch_limit: usize as Size = "0" => Supported;
-    /// Pause between steps of a compaction; 0: 10ms.
+    /// Pause between steps of a compaction. 0 means 10ms.
     compaction_sleep_interval: Duration as GoDuration = "0s" => Supported;
-    /// Interval of progress notifications on idle watches; 0: 10m.
+    /// Interval of progress notifications on idle watches. 0 means 10 minutes.
     watch_progress_notify_interval: Duration as GoDuration = "0s" => Supported;
     /// Interval of downgrade status checks. No effect: a downgrade ends only when it is cancelled.
     downgrade_check_time: Duration as GoDuration = "5s" => NotApplicable;
@@ -456,21 +456,21 @@ flags! {
     bootstrap_defrag_threshold_megabytes: u64 as Uint = "0" => NotApplicable;
     /// Maximum number of learners in the cluster.
     max_learners: u64 as Uint = "1" => Supported;
-    /// Memory that the member may use, such as 512MiB; 0: the limit of its cgroup or machine. Not in etcd.
+    /// Memory that the member may use, such as 512MiB. 0 means the memory limit of its cgroup, or else the machine's memory. Not in etcd.
     sternpost_memory_limit: u64 as MemorySize = "0" => Supported;
-    /// Rate of the daily scrub for damaged data, in bytes per second; 0: off. Not in etcd.
+    /// Bytes per second at which the daily scrub reads this member's data to find damage. 0 turns the scrub off. Not in etcd.
     sternpost_scrub_rate: u64 as Uint = "1048576" => Supported;
-    /// Compression of the history: lz4 is faster, zstd smaller. A new store has lz4. Not in etcd.
+    /// Compression of the stored revisions. lz4 is faster, and zstd takes less space. "keep" leaves the store's setting as it is, which is lz4 for a new store. Not in etcd.
     sternpost_compression: Compression as Compression = "keep" => Supported;
     /// Disarm a NOSPACE alarm automatically once a tenth of the quota is free. Not in etcd.
     sternpost_disarm_nospace: bool as Bool = "false" => Supported;
     /// Promote learners automatically once they have caught up. Not in etcd.
     sternpost_promote_learners: bool as Bool = "false" => Supported;
-    /// After a switch from etcd, keep accepting etcd members. One member's flag suffices. Not in etcd.
+    /// After a switch from etcd, stay in mixed mode, so that members can still go back to etcd. It is enough to set this flag on one member. Not in etcd.
     sternpost_keep_mixed: bool as Bool = "false" => Supported;
-    /// Stop accepting etcd members once all members have run Sternpost this long. Not in etcd.
+    /// End mixed mode once all members have run Sternpost for this long. After that, the cluster accepts no etcd members. Not in etcd.
     sternpost_mixed_settle_time: Duration as GoDuration = "10m0s" => Supported;
-    /// Keep the feature level, so that the previous version can run again. One member's flag suffices. Not in etcd.
+    /// After an upgrade, don't raise the cluster's feature level, so that you can still go back to the previous version. It is enough to set this flag on one member. Not in etcd.
     sternpost_keep_feature_level: bool as Bool = "false" => Supported;
     /// Audit log file: one line per call, with caller, address, request and result. Not in etcd.
     audit_log: PathBuf as Path = "" => Supported;
@@ -478,38 +478,38 @@ flags! {
     audit_log_max_size: u64 as Uint = "104857600" => Supported;
 
     Backups:
-    /// Where to store backups: a directory, or s3://, gs:// or az://BUCKET/FOLDER; empty: off. Not in etcd.
+    /// Where to store backups: a directory, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER. Without this flag, the member takes no backups. Not in etcd.
     sternpost_backup_url: String as Text = "" => Supported;
-    /// URL of an S3-compatible server; empty: AWS_ENDPOINT_URL, or else Amazon S3.
+    /// URL of an S3-compatible server. The default is the variable AWS_ENDPOINT_URL, or Amazon S3 if that variable is not set.
     sternpost_backup_s3_endpoint: String as Text = "" => Supported;
-    /// Region of the S3 bucket; empty: AWS_REGION.
+    /// Region of the S3 bucket. The default is the variable AWS_REGION.
     sternpost_backup_s3_region: String as Text = "" => Supported;
     /// When to take full backups: a cron schedule, in UTC.
     sternpost_backup_schedule: String as Text = "0 */12 * * *" => Supported;
     /// Number of scheduled full backups to keep.
     sternpost_backup_retention: usize as Size = "5" => Supported;
-    /// Also keep the backups that restore this period, such as 7d or 36h.
+    /// How far back a restore must be possible, such as 7d or 36h. The backups needed for that are kept even if they exceed --sternpost-backup-retention.
     sternpost_backup_keep_for: String as Text = "" => Supported;
-    /// Between full backups, archive each change within this time; 0: no archive.
+    /// Interval at which new changes are archived, so that you can restore a state between two full backups. 0 turns archiving off.
     sternpost_backup_archive_interval: Duration as GoDuration = "10s" => Supported;
-    /// Compress full backups with zstd. etcdutl reads them after `zstd -d`.
+    /// Compress full backups with zstd. To use such a backup with etcd's etcdutl, first decompress it with `zstd -d`.
     sternpost_backup_compress: bool as Bool = "false" => Supported;
-    /// Encrypt backups for these age public keys (age1...).
+    /// Encrypt backups in the age format, for these public keys (age1...).
     sternpost_backup_recipients: Vec<String> as List = "" => Supported;
-    /// Maximum rate of uploads in bytes per second; 0: no limit.
+    /// Maximum rate of uploads in bytes per second. 0 means no limit.
     sternpost_backup_bandwidth: u64 as Uint = "0" => Supported;
-    /// With --sternpost-join, if no member has data: restore these backups or this snapshot file.
+    /// Backup location or snapshot file to restore if no member has data. Needs --sternpost-join.
     sternpost_restore_url: String as Text = "" => Supported;
-    /// Flags of `snapshot restore` for that restore, such as at-revision=7,identity=key.txt.
+    /// Options for the restore from --sternpost-restore-url, named like the flags of `snapshot restore`, such as at-revision=7,identity=key.txt.
     sternpost_restore_options: Vec<String> as List = "" => Supported;
-    /// With --sternpost-join, if no member has data but --sternpost-backup-url has this cluster's backups: "wait", "restore" or "ignore".
+    /// What members with --sternpost-join do if none of them has data, but --sternpost-backup-url has backups of this cluster. "ignore" starts an empty cluster, "restore" restores the backups, and "wait" waits for you to decide.
     sternpost_if_backups_exist: IfBackupsExist as IfBackupsExist = "ignore" => Supported;
 
     Unsafe:
     /// Turn this member, with its data, into a new cluster of one member.
     force_new_cluster: bool as Bool = "false" => Supported;
-    /// With --force-new-cluster, continue at a revision that no client has seen, so that watchers and Kubernetes list again. Not in etcd.
+    /// With --force-new-cluster, continue at a revision above any that clients have seen. Watchers, including Kubernetes, then list their keys again instead of keeping stale data. Not in etcd.
     sternpost_raise_revision: bool as Bool = "false" => Supported;
-    /// Never sync to disk; a power failure then loses data.
+    /// Never sync to disk. A power failure can then lose acknowledged writes.
     unsafe_no_fsync: bool as Bool = "false" => Supported;
 }

@@ -20,7 +20,7 @@ Usage:
 
 There are three ways to set an option:
   --data-dir=/var/lib/etcd          a flag; a single dash, or a space instead of =, also works
-  ETCD_DATA_DIR=/var/lib/etcd       an environment variable; an error if the flag is set, too
+  ETCD_DATA_DIR=/var/lib/etcd       an environment variable; setting the flag too is an error
   data-dir: /var/lib/etcd           a key in the config file, which replaces all flags and
                                     variables; write durations in nanoseconds
 
@@ -30,9 +30,11 @@ To start the first member of a three-member cluster (the others differ in name a
     --listen-client-urls=http://10.0.0.1:2379 --advertise-client-urls=http://10.0.0.1:2379 \\
     --initial-cluster=m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380
 
-A cluster is in mixed mode while it is switched from etcd, one member at a time.
+A cluster is in mixed mode while you switch it from etcd to Sternpost, one member at a time.
+A flag marked [waits in mixed mode] takes effect only once that mode has ended.
+A flag marked [ignored] is accepted, but only logs a warning.
 
-SIGUSR1 sets the log level of a running server to debug, SIGUSR2 resets it to --log-level.
+SIGUSR1 sets the log level of a running server to debug. SIGUSR2 resets it to --log-level.
 ";
 
 /// The text of `--help`: the usage, then every flag by section.

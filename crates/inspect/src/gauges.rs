@@ -23,16 +23,22 @@ impl Default for Gauges {
         let prefixes = [
             ("keys", "Current keys."),
             ("bytes", "Size of the current keys and values."),
-            ("revisions", "Revisions that are not compacted."),
-            ("held_bytes", "Size of uncompacted revisions."),
+            (
+                "revisions",
+                "Stored revisions of the keys under the prefix.",
+            ),
+            (
+                "held_bytes",
+                "Size of all stored revisions under the prefix.",
+            ),
             ("write_rate", "Changes per second."),
             ("read_rate", "Range requests per second on this member."),
         ];
         let clients = [
-            ("requests", "Calls since the client was first seen."),
+            ("requests", "The client's calls since it was first seen."),
             ("errors", "Failed calls."),
-            ("received_bytes", "Size of the client's requests."),
-            ("sent_bytes", "Size of the responses."),
+            ("received_bytes", "Total size of the client's requests."),
+            ("sent_bytes", "Total size of the responses to the client."),
             ("watches", "Open watches."),
         ];
         Self {

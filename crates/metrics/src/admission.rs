@@ -21,36 +21,36 @@ macro_rules! events {
 }
 
 events! {
-    /// A write waits for those in flight.
+    /// A write waits in a queue, because too many other writes are in progress.
     WriteQueued = "delayed", "write_queue";
-    /// A write that returns values waits for memory.
+    /// A write that returns values, such as a put with prev_kv, waits for memory for its response.
     ResponseQueued = "delayed", "response_queue";
-    /// A read waits for a thread.
+    /// A read waits, because all threads for such reads are busy.
     ReadQueued = "delayed", "read_queue";
-    /// A response waits for memory.
+    /// A read waits until there is enough free memory for its response.
     MemoryAwaited = "delayed", "read_memory";
-    /// A request waits for a rule.
+    /// A request waits, because it exceeds a rate set with `sternpost limit`.
     RateDelayed = "delayed", "rate_limit";
-    /// A write has waited in a queue for the whole request timeout.
+    /// A queued write fails, because the member has completed no write for a whole request timeout.
     QueueTimedOut = "refused", "queue_timeout";
-    /// Too many requests wait for rules.
+    /// A request exceeds a rate set with `sternpost limit`, and too many such requests are already waiting.
     RateRefused = "refused", "rate_limit";
-    /// A response can never get its memory.
+    /// A response would need more memory than the member allows for a single response.
     ResponseRefused = "refused", "read_memory";
-    /// Connections hold too much memory.
+    /// The requests and responses of client connections already hold too much memory.
     MemoryRefused = "refused", "connection_memory";
-    /// Too many entries wait to be applied, or the log has no room.
+    /// Too many log entries are waiting to be applied, or there is no disk space for the raft log.
     BacklogRefused = "refused", "raft_backlog";
     /// The store is at its quota, or the volume is full.
     SpaceRefused = "refused", "space";
-    /// A prefix is at its quota.
+    /// A write would exceed a prefix's quota, which was set with `sternpost limit`.
     QuotaRefused = "refused", "prefix_quota";
-    /// A request exceeds a rate that only warns.
+    /// A request exceeds a rate set with `sternpost limit set --warn`, and is served anyway.
     RateWarned = "warned", "rate_limit";
 }
 
 static FAMILY: LazyLock<(IntCounterVec, Vec<IntCounter>)> = LazyLock::new(|| {
-    let help = "Requests that had to wait, were refused, or exceeded a rule that only warns.";
+    let help = "Requests that were delayed, were refused, or caused a rate limit warning.";
     let options = Opts::new("sternpost_admission_total", help);
     let family = IntCounterVec::new(options, &["outcome", "reason"]).expect("the names are valid");
     let series = AdmissionEvent::ALL

@@ -18,11 +18,11 @@ families! {
         last_bytes: gauge("sternpost_backup_last_size_bytes");
         /// Failed attempts to save a backup or to archive changes.
         failures: counter("sternpost_backup_failures_total");
-        /// When backups or archiving started to fail, in seconds since 1970; 0 if both work.
+        /// When backups or archiving started to fail, in seconds since 1970. It is 0 while both work.
         failing_since: gauge("sternpost_backup_failing_since_timestamp_seconds");
         /// The newest archived revision.
         archived_revision: gauge("sternpost_backup_archived_revision");
-        /// Age in seconds of the oldest change that is not archived yet; 0 if there is none.
+        /// Age in seconds of the oldest change that is not archived yet. It is 0 if all changes are archived.
         archive_lag: gauge("sternpost_backup_archive_lag_seconds");
         /// Bytes of all uploads.
         uploaded_bytes: counter("sternpost_backup_uploaded_bytes_total");

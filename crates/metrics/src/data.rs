@@ -10,7 +10,7 @@ families! {
     Mvcc {
         /// Put operations, including those in transactions.
         put_total: counter("etcd_mvcc_put_total");
-        /// Delete operations (not deleted keys), including those in transactions.
+        /// Delete operations, including those in transactions. An operation counts once, however many keys it deletes.
         delete_total: counter("etcd_mvcc_delete_total");
         /// Range operations, including those in transactions.
         range_total: counter("etcd_mvcc_range_total");
@@ -28,11 +28,11 @@ families! {
         current_revision: gauge("etcd_debugging_mvcc_current_revision");
         /// The compact revision.
         compact_revision: gauge("etcd_debugging_mvcc_compact_revision");
-        /// Size of the data in bytes, as compared with the quota.
+        /// Size of the data in bytes. The quota applies to this size.
         db_total_size: gauge("etcd_mvcc_db_total_size_in_bytes");
-        /// Size of the data in bytes without deleted and compacted rows.
+        /// Size of the data in bytes, not counting removed data whose space has yet to be reclaimed.
         db_total_size_in_use: gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
-        /// Open read views.
+        /// Open read-only views of the store, which correspond to etcd's read transactions.
         db_open_read_transactions: gauge("etcd_mvcc_db_open_read_transactions");
         /// Key versions removed by compaction.
         compaction_keys: counter("etcd_debugging_mvcc_db_compaction_keys_total");
@@ -42,7 +42,7 @@ families! {
         compaction_pause: histogram("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", Buckets::Doubling(1.0, 13));
         /// Duration of a whole compaction in milliseconds.
         compaction_total: histogram("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", Buckets::Doubling(100.0, 14));
-        /// Size in bytes of the copy of the newest versions, which can be rebuilt from the history.
+        /// Size in bytes of the separate copy that the store keeps of each key's newest version. This copy doesn't count towards the quota.
         current_copy_size: gauge("sternpost_db_current_copy_bytes");
         /// Size of all database files in bytes.
         disk_size: gauge("sternpost_db_disk_bytes");
@@ -132,7 +132,7 @@ families! {
         events: counter("etcd_debugging_mvcc_events_total");
         /// Events waiting in the queues of watch streams.
         pending_events: gauge("etcd_debugging_mvcc_pending_events_total");
-        /// Watchers that are catching up from the history.
+        /// Watchers that are behind, and are still reading older revisions.
         slow_watchers: gauge("etcd_debugging_mvcc_slow_watcher_total");
         /// Open watch streams.
         streams: gauge("etcd_debugging_mvcc_watch_stream_total");
@@ -156,11 +156,11 @@ pub(super) fn register_unsupported(add: &Builder<'_>) {
     for (name, help) in [
         (
             "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
-            "Always empty: no pages are rebalanced.",
+            "Always empty: Sternpost doesn't use bbolt, whose page rebalancing this measures.",
         ),
         (
             "etcd_debugging_disk_backend_commit_spill_duration_seconds",
-            "Always empty: no pages are spilled.",
+            "Always empty: Sternpost doesn't use bbolt, whose page spilling this measures.",
         ),
         (
             "etcd_debugging_snap_save_marshalling_duration_seconds",

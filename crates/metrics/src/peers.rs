@@ -11,7 +11,7 @@ use sternpost_raft::TransferDirection;
 families! {
     /// Connections and snapshots between this member and the others.
     Peers {
-        /// 1 if the member answered the last probe or has called this member since.
+        /// 1 if the remote member answered the last probe, or has contacted this member since that probe.
         active: gauges("etcd_network_active_peers", &["Local", "Remote"]);
         /// Lost connections to a member.
         disconnected: counters("etcd_network_disconnected_peers_total", &["Local", "Remote"]);
@@ -23,7 +23,7 @@ families! {
         sent_failures: counters("etcd_network_peer_sent_failures_total", &["To"]);
         /// Round-trip time of a probe to a member, on a connection used only for probes.
         round_trip: histograms("etcd_network_peer_round_trip_time_seconds", &["To"], Buckets::Doubling(0.0001, 16));
-        /// How long ago a learner last had all of this voter's writes. It keeps growing while the learner is unreachable.
+        /// Seconds since a learner was last up to date with this member. The value keeps growing while the learner is unreachable.
         learner_lag: gauges("sternpost_learner_lag_seconds", &["To"]);
         /// Snapshots that are being sent to a member.
         snapshots_sending: gauges("etcd_network_snapshot_send_inflights_total", &["To"]);
@@ -31,7 +31,7 @@ families! {
         snapshots_sent: counters("etcd_network_snapshot_send_success", &["To"]);
         /// Failed transfers of a snapshot to a member.
         snapshot_send_failures: counters("etcd_network_snapshot_send_failures", &["To"]);
-        /// Duration until a member has received and installed a snapshot.
+        /// Duration of sending a snapshot, until the other member has installed it.
         snapshot_send_duration: histograms("etcd_network_snapshot_send_total_duration_seconds", &["To"], Buckets::Doubling(0.1, 10));
         /// Snapshots that are being received from a member.
         snapshots_receiving: gauges("etcd_network_snapshot_receive_inflights_total", &["From"]);

@@ -54,11 +54,11 @@ impl Process {
         Self {
             received: add.counter(
                 "process_network_receive_bytes_total",
-                "Bytes received by the network namespace.",
+                "Bytes received by all processes in this network namespace.",
             ),
             sent: add.counter(
                 "process_network_transmit_bytes_total",
-                "Bytes sent by the network namespace.",
+                "Bytes sent by all processes in this network namespace.",
             ),
             memory_max: add.gauge(
                 "process_virtual_memory_max_bytes",

@@ -99,13 +99,13 @@ impl Grpc {
         let sent = add.counters("grpc_server_msg_sent_total", "Messages sent.", &labels);
         let handled = add.counters(
             "grpc_server_handled_total",
-            "RPCs done, by code.",
+            "Completed RPCs, by status code.",
             &["grpc_type", "grpc_service", "grpc_method", "grpc_code"],
         );
         let handling = extensive.then(|| {
             add.histograms(
                 "grpc_server_handling_seconds",
-                "Time of an RPC.",
+                "Duration of an RPC.",
                 &labels,
                 Buckets::Default,
             )

@@ -24,7 +24,7 @@ families! {
         proposals_committed: gauge("etcd_server_proposals_committed_total");
         /// The index of the last applied entry.
         proposals_applied: gauge("etcd_server_proposals_applied_total");
-        /// Heartbeats that this leader sent more than two intervals late.
+        /// Heartbeats that this leader sent more than two heartbeat intervals late.
         heartbeats_late: counter("etcd_server_heartbeat_send_failures_total");
         /// Snapshots from other members that are being received or installed.
         snapshots_installing: gauge("etcd_server_snapshot_apply_in_progress_total");
@@ -36,7 +36,7 @@ families! {
         quota_backend_bytes: gauge("etcd_server_quota_backend_bytes");
         /// Applies and reads that took longer than --warning-apply-duration.
         slow_apply: counter("etcd_server_slow_apply_total");
-        /// Slow read index requests.
+        /// Read index requests that timed out.
         slow_read_indexes: counter("etcd_server_slow_read_indexes_total");
         /// Failed read index requests.
         read_indexes_failed: counter("etcd_server_read_indexes_failed_total");
@@ -68,9 +68,9 @@ families! {
         build: gauges("sternpost_build_info", &["version"]);
         /// 1 if this member can't write, because a disk is full or doesn't respond.
         is_stuck: gauge("sternpost_member_stuck");
-        /// Lines of the audit log that were dropped, because its disk is full or too slow.
+        /// Lines of the audit log that were dropped, because the log's disk was full or too slow.
         audit_lost_lines: counter("sternpost_audit_lost_lines_total");
-        /// The used share of each quota of `sternpost limit`, in percent.
+        /// How much of each quota set with `sternpost limit` is used, in percent.
         prefix_quotas: gauges("sternpost_prefix_quota_used_percent", &["prefix", "kind"]);
         /// The toolchain of this server, as a label.
         go_version: gauges("etcd_server_go_version", &["server_go_version"]);

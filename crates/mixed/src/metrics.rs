@@ -19,7 +19,7 @@ impl Default for Metrics {
         let gauge = |name: &str, help: &str| IntGauge::new(name, help).expect("the name is valid");
         let members = Opts::new(
             "sternpost_mixed_member_info",
-            "In mixed mode, the server that each member ran when it last answered.",
+            "In mixed mode, whether each member ran etcd or Sternpost when it last answered.",
         );
         Self {
             mode: gauge(
@@ -29,7 +29,7 @@ impl Default for Metrics {
             members: IntGaugeVec::new(members, &["member", "kind"]).expect("the names are valid"),
             compared: gauge(
                 "sternpost_mixed_hash_matched_timestamp_seconds",
-                "In mixed mode, when this member's HashKV last matched that of a majority.",
+                "When the hash of this member's data (HashKV) last matched that of a majority of the members, in seconds since 1970. Only in mixed mode.",
             ),
         }
     }

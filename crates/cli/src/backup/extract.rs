@@ -19,8 +19,8 @@ use sternpost_proto::mvccpb::KeyValue;
 /// Recover the keys under a prefix from a backup, as of a point in time
 ///
 /// Prints the keys, writes them to files, or puts them into a running cluster. --into is a dry run
-/// unless you pass --dry-run=false. It does not delete keys that were created after the point in
-/// time. --into and --as commands skip keys that had a lease, such as locks.
+/// unless you pass --dry-run=false. The command does not delete keys that were created after the
+/// point in time. With --into or --as=commands, it skips keys that had a lease, such as locks.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -55,7 +55,7 @@ pub struct Extract {
     #[arg(long, value_name = "true|false", default_value = "true", num_args = 0..=1,
         require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     dry_run: bool,
-    /// Also put keys that had a lease; they get none, so they never expire
+    /// Also put keys that had a lease. They are put without a lease, so they never expire
     #[arg(long)]
     include_leased: bool,
     #[command(flatten)]

@@ -10,7 +10,8 @@ use sternpost_backup::{Backup, Keys, Name, Range, Timeline, format_time};
 
 /// List all backups, oldest first
 ///
-/// Also prints the timelines with their restorable ranges and gaps, on stderr.
+/// Also prints the timelines on stderr, with the ranges that can be restored and the gaps between
+/// them. A timeline is a cluster's history without branches: each restore begins a new one.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

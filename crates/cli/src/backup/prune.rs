@@ -24,7 +24,7 @@ pub struct Prune {
     #[arg(long, value_name = "NUMBER", required_unless_present_any = ["keep_for", "all"],
         value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Keep the backups that restore this period, such as 7d or 36h
+    /// Keep the backups that are needed to restore this far back, such as 7d or 36h
     #[arg(long, value_name = "PERIOD", value_parser = period)]
     keep_for: Option<Duration>,
     #[command(flatten)]

@@ -11,8 +11,9 @@ use sternpost_storage::{Importer, StorageOptions};
 
 /// Check that the backups and the archive can be restored
 ///
-/// Restores each full backup of the current timelines in the temporary directory (TMPDIR), replays
-/// the archive up to the next one, and compares the HashKV.
+/// Restores each full backup of the current timelines in the temporary directory (TMPDIR). Then
+/// replays the archived changes up to the next full backup, and checks that the result has the same
+/// hash (HashKV) as that backup.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

@@ -22,11 +22,12 @@ use sternpost_backup::{Keys, Location, lineage};
 use sternpost_datadir::inventory::{Holding, Inventory, check_vacant};
 use sternpost_storage::layout;
 
-/// Verify stopped members, and find the newest data among them and the backups
+/// Verify the data of stopped members, and find out which member or backup has the newest data
 ///
-/// Reads each raft log and store completely, and changes nothing. The revision includes the writes
-/// that are only in the log. The next steps are printed on stderr. The exit code is 1 if anything is
-/// damaged, if there is no data, or if the copies have different histories.
+/// Reads each raft log and store completely, and changes nothing. The printed revision includes
+/// writes that are in the log but not yet in the store. The next steps are printed on stderr. The
+/// exit code is 1 if anything is damaged, if there is no data, or if the copies have different
+/// histories.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -40,7 +41,8 @@ pub struct Check {
     /// Data directory, as an alternative to DATA-DIR
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     data_dir: Option<PathBuf>,
-    /// Raft log directory, if the members use --wal-dir; one for each data directory, in their order
+    /// Raft log directory, if the members use --wal-dir. Pass it once for each data directory, in
+    /// the same order
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     wal_dir: Vec<PathBuf>,
     /// Directory or URL of backups to compare with

@@ -29,7 +29,7 @@ use survey::Survey;
 ///
 /// Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
 ///
-/// The finding backup-location alone leaves the exit code at 0.
+/// If backup-location is the only finding, the exit code is 0.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

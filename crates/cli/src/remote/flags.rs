@@ -28,7 +28,8 @@ pub struct ClusterFlags {
     /// Suffix of the SRV service name
     #[arg(long, value_name = "NAME")]
     discovery_srv_name: Option<String>,
-    /// If false, endpoints from SRV records need a certificate for the domain [default: true]
+    /// If false, endpoints from SRV records must present a certificate for the --discovery-srv
+    /// domain [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", value_parser = boolean)]
     insecure_discovery: Option<bool>,
@@ -53,7 +54,7 @@ pub struct ClusterFlags {
     /// See --keepalive-time [minimum: 6s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keepalive_timeout: Option<Duration>,
-    /// Print the keys and prefixes in the output of usage as hex
+    /// Make `usage` print keys and prefixes in hexadecimal
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", value_parser = boolean)]
     hex: Option<bool>,

@@ -23,10 +23,11 @@ type ShowKey = fn(&[u8]) -> String;
 
 /// Shows which prefixes take up space in a running cluster, and which clients use the cluster
 ///
-/// SIZE counts current keys and values; HELD also counts uncompacted revisions. Request rates and
-/// the client list require --sternpost-usage on the server. The client list covers all
-/// endpoints, and the read rates only the first that responds. From etcd, the command downloads all keys and
-/// values with the prefix, and shows only SIZE and KEYS.
+/// The column SIZE counts current keys and values. HELD also counts old revisions that are not
+/// compacted yet. Request rates and the client list require --sternpost-usage on the server. The
+/// client list covers all endpoints. The read rates cover only the first endpoint that responds. If
+/// the server is etcd, the command downloads all keys and values with the prefix, and shows only
+/// SIZE and KEYS.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -40,7 +41,7 @@ pub struct Usage {
     /// The same as the argument PREFIX
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Number of levels to show, from the first level that branches
+    /// Number of levels of the tree to show, counted from the first level that branches
     #[arg(long, default_value_t = 3)]
     depth: usize,
     /// Maximum number of child prefixes to show per prefix, or of clients with --clients

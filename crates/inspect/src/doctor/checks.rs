@@ -58,10 +58,10 @@ checks! {
         ("The NOSPACE alarm is active."),
         "Compact old revisions, delete keys, or raise --quota-backend-bytes. Once all members have room, run `etcdctl alarm disarm`.";
     ArchiveBehind: warning "archive-behind",
-        ("Changes have not been archived for three archive intervals."),
-        "Check the object store, and --sternpost-backup-bandwidth.";
+        ("A change has waited to be archived for more than three times `--sternpost-backup-archive-interval`."),
+        "Check that the object store works, and that --sternpost-backup-bandwidth is high enough.";
     BackupLocation: warning "backup-location",
-        ("The backup directory is relative, has an unexpanded variable, or is on the file system of the data or of `/`."),
+        ("The backup directory is probably a mistake. Its path is relative or contains an unexpanded variable, or it shares a file system with the data directory or with `/`."),
         "Mount the backup volume, or correct --sternpost-backup-url as the member's log says. If the directory is right, create the file .sternpost-local in it.";
     BackupsFail: critical "backups-fail",
         ("The backup store returns errors."),
@@ -70,19 +70,19 @@ checks! {
         ("A certificate or a CA has expired."),
         REPLACE_FILES;
     CertificateExpires: warning "certificate-expires",
-        ("A member's certificate, a CA above it, or the last valid CA in its CA file has less than {} days left.", host::CERTIFICATE_DAYS_MIN),
+        ("A member's certificate, or a CA in that certificate's chain, expires in less than {} days. The finding also appears if all of the member's trusted CAs expire that soon.", host::CERTIFICATE_DAYS_MIN),
         REPLACE_FILES;
     ClockSkew: warning "clock-skew",
         ("Two members' clocks differ by more than {} ms.", cluster::SKEW_MILLIS_MAX),
         "Synchronize all hosts with NTP.";
     DamagedData: critical "damaged-data",
-        ("The scrub has found corrupt data."),
-        "Replace the member, with an empty data directory on another disk.";
+        ("The scrub, which re-reads a member's data daily, has found corrupt data."),
+        "Replace the member. Give the new member an empty data directory on another disk.";
     DamagedDirectory: critical "damaged-data",
         ("`doctor --data-dir` has found corrupt data."),
         RUN_CHECK;
     Descriptors: warning "descriptors",
-        ("More than {:.0}% of the descriptor limit is used.", host::DESCRIPTORS_SHARE_MAX * 100.),
+        ("More than {:.0}% of the allowed file descriptors are in use.", host::DESCRIPTORS_SHARE_MAX * 100.),
         "Raise the limit (LimitNOFILE=), or find the client that leaks connections.";
     DifferentClusters: critical "different-clusters",
         ("The endpoints have different cluster IDs."),
@@ -91,14 +91,14 @@ checks! {
         ("The members have different quotas."),
         "Set the same --quota-backend-bytes on all members.";
     DiskSpace: critical "disk-space",
-        ("The volume of the store or the log has less than {} MiB free.", host::FREE_BYTES_MIN >> 20),
+        ("The volume that holds the data directory or the raft log has less than {} MiB free.", host::FREE_BYTES_MIN >> 20),
         "Enlarge the volume, or compact and defragment.";
     DiskStalled: critical "disk-stalled",
         ("The member can't write, because a disk is full or hangs."),
         "Free disk space, or look for I/O errors in the kernel's log.";
     Downgrade: warning "downgrade",
         ("A downgrade is enabled and unfinished."),
-        "Complete it, or run `etcdctl downgrade cancel`.";
+        "Complete the downgrade, or run `etcdctl downgrade cancel`.";
     EndlessLeases: warning "endless-leases",
         ("A lease has a TTL above a year."),
         "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys.";
@@ -109,32 +109,32 @@ checks! {
         ("The number of voters is even."),
         "Add or remove a member.";
     FailingClient: warning "failing-client",
-        ("Half of a client's requests, and at least {}, have failed in the last one to two minutes. Needs `--sternpost-usage`.", data::CLIENT_ERRORS_MIN),
+        ("At least half of a client's requests have failed in the last one to two minutes. The check needs `--sternpost-usage`, and ignores clients with fewer than {} failures.", data::CLIENT_ERRORS_MIN),
         "Check that client's log, credentials and permissions.";
     HeavyLister: warning "heavy-lister",
-        ("A client reads {} MiB a second or more under one prefix, in at least {} calls.", load::LISTER_BYTES >> 20, load::LISTER_CALLS),
-        "It should watch instead of listing again. `sternpost limit set --client … --read-bytes 5MiB` slows it.";
+        ("A client lists one prefix repeatedly: it reads at least {} MiB a second, and makes at least {} calls while the doctor observes it.", load::LISTER_BYTES >> 20, load::LISTER_CALLS),
+        "The client should watch the prefix instead of listing it again. `sternpost limit set --client … --read-bytes 5MiB` slows the client down.";
     HotKey: warning "hot-key",
-        ("One key gets half of a member's calls, and at least {} a second.", load::HOT_KEY_RATE),
-        "`sternpost top` shows the client. `sternpost limit set --prefix … --writes 50` slows the writes, and --read-bytes the reads.";
+        ("One key gets at least {} requests a second, and these are at least half of the member's requests.", load::HOT_KEY_RATE),
+        "`sternpost top` shows the client. `sternpost limit set --prefix … --writes 50` slows the writes. To slow the reads, use --read-bytes instead.";
     LargeKeys: warning "large-keys",
         ("A key and its value take more than {} MiB.", data::KEY_BYTES_MAX >> 20),
         "Split the value, or keep it in an object store.";
     LeaderChanges: warning "leader-changes",
-        ("The last hour had more than {} elections, one of them in the last ten minutes.", cluster::ELECTIONS_PER_HOUR_MAX),
+        ("The leader has changed more than {} times in the last hour, and at least once in the last ten minutes.", cluster::ELECTIONS_PER_HOUR_MAX),
         "Look for slow disks, packet loss and CPU limits, or raise --election-timeout.";
     LeakingLeases: warning "leaking-leases",
-        ("{} leases with a TTL of an hour or more have no keys.", load::IDLE_LEASES_MAX),
-        "`sternpost top` shows who calls LeaseGrant. That client should reuse or revoke its leases; `sternpost limit set --client CLIENT --writes 10` slows it.";
+        ("At least {} leases with a TTL of an hour or more have no keys.", load::IDLE_LEASES_MAX),
+        "`sternpost top` shows who calls LeaseGrant. That client should reuse or revoke its leases. `sternpost limit set --client CLIENT --writes 10` slows it.";
     MemberLags: warning "member-lags",
-        ("A member is more than {} entries behind.", cluster::LAG_MAX),
+        ("A member is more than {} log entries behind.", cluster::LAG_MAX),
         "Unless it has just started, check its disk and CPU.";
     MemberNotChecked: warning "member-not-checked",
-        ("A running member's advertised URLs don't lead to it."),
-        "Add a URL that reaches it to --endpoints, or correct its --advertise-client-urls.";
+        ("The doctor can't reach a running member at its advertised client URLs."),
+        "Add a working URL of the member to --endpoints, or correct its --advertise-client-urls.";
     MemberPartlyChecked: warning "member-not-checked",
-        ("A running member was checked only in part."),
-        "Read the member's log and check its free disk space, or remove this cause and run the doctor again.";
+        ("The doctor could check a running member only in part, and the finding says why."),
+        "Fix the cause that the finding names, and run the doctor again. If the cause is unclear, read the member's log and check its free disk space.";
     MemberNotStarted: warning "member-not-started",
         ("A member was added, but has never run."),
         "Start it, or run `etcdctl member remove`.";
@@ -145,10 +145,10 @@ checks! {
         ("A learner doesn't answer its peers (warning)."),
         START_MEMBER;
     MixedMode: warning "mixed-mode",
-        ("The cluster may have etcd members. The finding names each member's server."),
-        "Use `etcdctl snapshot save` meanwhile. The mode ends once all members have run Sternpost for --sternpost-mixed-settle-time, unless one has --sternpost-keep-mixed.";
+        ("The cluster is in mixed mode, so it may still have etcd members. The finding says which members run etcd and which run Sternpost."),
+        "Until mixed mode ends, take backups with `etcdctl snapshot save`. The mode ends once all members have run Sternpost for the time set by --sternpost-mixed-settle-time. It doesn't end while a member has --sternpost-keep-mixed.";
     NoCompaction: warning "no-compaction",
-        ("The store holds more than {} old revisions, without auto-compaction and without a compaction in the last day.", data::OLD_REVISIONS_MAX),
+        ("The store holds more than {} old revisions. Auto-compaction is off, and no client has compacted in the last day.", data::OLD_REVISIONS_MAX),
         "Set --auto-compaction-retention=1h.";
     NoFsync: warning "no-fsync",
         ("The member runs with `--unsafe-no-fsync`."),
@@ -157,22 +157,22 @@ checks! {
         ("The member knows no leader."),
         "Start the missing members, or repair the network between them. If a majority have lost their data, recover the cluster or restore a backup.";
     OlderCopy: critical "older-copy",
-        ("A stopped member has an older copy of its data."),
+        ("A stopped member's data directory is an outdated copy: it lacks writes that the member had acknowledged."),
         RUN_CHECK;
     PrefixQuota: warning "prefix-quota",
-        ("A prefix uses {}% of its quota (warning).", load::QUOTA_PERCENT_MAX),
+        ("A prefix uses at least {}% of its quota (warning).", load::QUOTA_PERCENT_MAX),
         FREE_PREFIX;
     PrefixQuotaReached: critical "prefix-quota",
-        ("The quota refuses writes (critical)."),
+        ("A prefix has reached its quota, so writes that would grow it fail (critical)."),
         FREE_PREFIX;
     QuotaNear: critical "quota-near",
-        ("The store uses {}% of its quota.", data::QUOTA_PERCENT_MAX),
+        ("The store uses at least {}% of its quota.", data::QUOTA_PERCENT_MAX),
         MAKE_SPACE;
     QuotaTrend: warning "quota-trend",
-        ("The store uses {}% of its quota, and will be full within a week if it keeps growing as in both the last hour and the last ten minutes.", data::TREND_FROM_PERCENT),
+        ("The store uses at least {}% of its quota, and is growing fast enough to be full within a week. The doctor measures the growth over the last hour and over the last ten minutes, and uses the slower rate.", data::TREND_FROM_PERCENT),
         MAKE_SPACE;
     SlowDisk: warning "slow-disk",
-        ("The latest syncs of the log take more than {} ms on average.", host::SYNC_MICROS_MAX / 1000),
+        ("Recent fsyncs of the raft log took more than {} ms on average.", host::SYNC_MICROS_MAX / 1000),
         "Use an SSD that no other busy program shares, at least for --wal-dir.";
     SlowNetwork: warning "slow-network",
         ("A round trip to a member takes longer than the heartbeat interval."),
@@ -181,35 +181,35 @@ checks! {
         ("Watchers don't keep up with their events."),
         "Restart clients that have stopped reading. With --sternpost-usage, `sternpost usage --clients` shows which clients have watches.";
     SmallVolume: warning "small-volume",
-        ("The volume of the store is smaller than twice the quota plus {} MiB.", host::WORKING_BYTES >> 20),
+        ("The data directory's volume is smaller than the store may need, which is twice the quota plus {} MiB.", host::WORKING_BYTES >> 20),
         "Enlarge the volume, or lower `--quota-backend-bytes`.";
     SwitchFlags: critical "switch-flags",
-        ("Sternpost refuses a flag on etcd's command line. Ignored flags are notes."),
+        ("An etcd member runs with a flag that Sternpost would refuse. Flags that Sternpost would only ignore are listed as notes, not as findings."),
         "Remove or correct the flag.";
     SwitchHashesUnknown: critical "switch-hashes",
-        ("The voters' HashKV could not be compared."),
+        ("The hashes of the voters' data (HashKV) could not be compared."),
         "Run the doctor again.";
     SwitchHashes: critical "switch-hashes",
-        ("The voters' HashKV differs."),
+        ("The hashes of the voters' data differ."),
         "Find the member whose hash differs with `etcdctl endpoint hashkv --cluster`, and replace it.";
     SwitchPatchRelease: warning "switch-patch-release",
-        ("A member's etcd is older than the tested patch releases."),
+        ("A member runs an older patch release of etcd than those with which the switch was tested."),
         "Upgrade etcd to … or later before you switch one member at a time.";
     SwitchPermissions: warning "switch-permissions",
-        ("Authentication is on, and etcd is older than 3.5.33, 3.6.14 or 3.7.1."),
+        ("Authentication is on, and etcd is older than 3.5.33, 3.6.14 or 3.7.1. Such an etcd skips some permission checks that Sternpost makes."),
         "Before the switch, make sure that each client's roles cover all keys that it uses.";
     SwitchTokens: warning "switch-tokens",
-        ("Authentication is on, and etcd is older than 3.4.42, 3.5.28 or 3.6.9."),
-        "Before the switch, upgrade Patroni to 4.1.1 or later, and give a user to the probes and jobs that make these calls.";
+        ("Authentication is on, and etcd is older than 3.4.42, 3.5.28 or 3.6.9. Such an etcd serves member list, status, alarm and lease calls without a login, but Sternpost doesn't."),
+        "Before the switch, make sure that probes and jobs log in as a user for these calls. If you run Patroni, upgrade Patroni to 4.1.1 or later.";
     SwitchV2Keys: critical "switch-v2-keys",
         ("The v2 API is enabled and has keys."),
-        "Move their clients to the v3 API, and delete the keys.";
+        "Move the clients that use these keys to the v3 API, and delete the keys.";
     SwitchVersion: critical "switch-version",
-        ("A member runs an etcd outside 3.4 to 3.7."),
+        ("A member runs an etcd older than 3.4 or newer than 3.7."),
         "Bring etcd to one of these versions first.";
     TwoClusters: critical "two-clusters",
         ("Processes at the `--sternpost-join` addresses have another cluster's data."),
-        "The member's log names them. Save a snapshot of each cluster, then empty the volumes of the one to give up.";
+        "The member's log names these processes. Save a snapshot of each cluster. Then decide which cluster to give up, and empty its volumes.";
     VersionMismatch: warning "version-mismatch",
         ("The members run different versions."),
         "Complete the rolling upgrade.";
