@@ -146,11 +146,15 @@ pub fn named(program: &str, text: &clap::Error) -> String {
 }
 
 /// `parents` has the names of the commands above this one, each followed by a space.
-fn with_mixed_mode_notes(command: clap::Command, parents: &str) -> clap::Command {
+fn with_mixed_mode_notes(mut command: clap::Command, parents: &str) -> clap::Command {
     let name = format!("{parents}{}", command.get_name());
+    let note = InMixedMode::note(&name);
     let about = command.get_about().cloned().unwrap_or_default();
+    if let Some(long_about) = command.get_long_about().cloned() {
+        command = command.long_about(format!("{long_about}{note}"));
+    }
     command
-        .about(format!("{about}{}", InMixedMode::note(&name)))
+        .about(format!("{about}{note}"))
         .mut_subcommands(|below| with_mixed_mode_notes(below, &format!("{name} ")))
 }
 
@@ -182,6 +186,11 @@ mod tests {
     #[test]
     fn the_definition_is_consistent() {
         definition("sternpost").debug_assert();
+    }
+
+    #[test]
+    fn a_long_help_says_that_mixed_mode_refuses_the_command() {
+        assert!(help("sternpost", &["limit", "set"]).contains("[refused in mixed mode]"));
     }
 
     #[test]
