@@ -7,9 +7,9 @@
 //! and `--rounds` change the size of a run. `--runs` repeats the data sets. `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its detailed report is printed and appended to the `--details`
-//! file. If the section belongs to a table of the `--out` page, its summary rows replace the old ones. Results
-//! that miss their limits are listed at the end. With `--assert`, any such result makes the exit
-//! code 1.
+//! file. If the section belongs to the table of the `--out` page, its summary rows replace the old
+//! ones. Results that miss their limits are listed at the end. With `--assert`, any such result makes
+//! the exit code 1.
 
 mod api_server;
 mod archive;
@@ -51,7 +51,6 @@ mod small_defragment;
 mod snapshot;
 mod stats;
 mod store;
-mod tables;
 mod watch_progress;
 mod workloads;
 

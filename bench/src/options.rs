@@ -1,12 +1,12 @@
 //! The command line of the benchmark.
 
-use crate::tables::{MAIN, TABLES};
+use crate::report::TABLE;
 use std::path::PathBuf;
 
 /// The options of a run. The performance limits are meant for the default sizes.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Names of the workloads, sections and tables to run.
+    /// Names of the workloads and sections to run.
     pub only: Vec<String>,
     /// How many rounds to run for each workload, or how many pairs of windows to measure for each
     /// operation.
@@ -37,7 +37,7 @@ impl Options {
     /// Returns a message if an option is unknown, or if its value is missing or invalid.
     pub fn read(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut options = Self {
-            only: vec![MAIN.name.to_owned()],
+            only: TABLE.iter().map(ToString::to_string).collect(),
             rounds: None,
             runs: None,
             keys: None,
@@ -86,9 +86,7 @@ impl Options {
     /// Whether a workload or section is selected.
     #[must_use]
     pub fn wants(&self, name: &str) -> bool {
-        let is_named = |name: &str| self.only.iter().any(|wanted| wanted == name);
-        let mut tables = TABLES.iter().filter(|table| is_named(table.name));
-        is_named(name) || tables.any(|table| table.sections.contains(&name))
+        self.only.iter().any(|wanted| wanted == name)
     }
 
     /// Formats the options that change the size of the run, such as `, --rounds 5, --keys 9`.

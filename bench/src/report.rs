@@ -2,12 +2,32 @@
 //! all its details to the terminal.
 
 use crate::budget::{Check, number};
-use crate::tables::{TABLES, Table};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-const HEAD: &str = "| section | load | server CPU per operation | throughput | p99 | memory |\n\
+/// The sections in the table of the page. A run without `--only` measures these.
+pub const TABLE: &[&str] = &[
+    "cluster",
+    "failover",
+    "capped",
+    "hot-keys",
+    "watch-progress",
+    "same-limit",
+    "pods",
+    "txn-mixed",
+    "watch-lat",
+    "api-server",
+    "load-1m",
+    "defragment",
+    "neighbours",
+    "catch-up",
+    "medium-cluster",
+];
+/// The marks around the table.
+const BEGIN: &str = "<!-- main: begin -->";
+const END: &str = "<!-- main: end -->";
+const HEAD: &str = "| section | load | server CPU | throughput | p99 | memory |\n\
                     |---|---|---|---|---|---|\n";
 
 /// The results of a section.
@@ -85,15 +105,14 @@ pub fn compare(etcd: f64, ours: f64, unit: &str) -> String {
     format!("{} → {}{unit} ({ratio}x)", number(etcd), number(ours))
 }
 
-/// Writes `rows` into their tables in `file`, replacing existing rows that have the same names.
+/// Writes `rows` into the table in `file`, replacing existing rows that have the same names.
 /// `run` describes the machine and the versions.
 ///
 /// # Panics
 /// When the file cannot be written.
 pub fn write(file: &Path, rows: &[Row], run: &str) {
     let page = fs::read_to_string(file).unwrap_or_default();
-    let update = |page: String, table| update_page(&page, table, rows, run);
-    fs::write(file, TABLES.iter().fold(page, update)).expect("--out can be written");
+    fs::write(file, update_page(&page, TABLE, rows, run)).expect("--out can be written");
 }
 
 /// All rows with the same name, and the run that measured them.
@@ -104,26 +123,25 @@ struct Entry {
 }
 
 /// Replaces only the text between the table's marks.
-fn update_page(page: &str, table: &Table, rows: &[Row], run: &str) -> String {
-    let [begin, end] = ["begin", "end"].map(|mark| format!("<!-- {}: {mark} -->", table.name));
-    let (before, inside, after) = parts(page, &begin, &end);
+fn update_page(page: &str, sections: &[&str], rows: &[Row], run: &str) -> String {
+    let (before, inside, after) = parts(page);
     let mut entries = parse(inside);
     for entry in &mut entries {
         if rows.iter().any(|row| row.name == entry.name) {
             entry.rows.clear();
         }
     }
-    for row in rows.iter().filter(|row| table.sections.contains(&row.name)) {
+    for row in rows.iter().filter(|row| sections.contains(&row.name)) {
         add(&mut entries, row.name, run, row.markdown());
     }
-    format!("{before}{begin}\n{}{end}{after}", render(&entries))
+    format!("{before}{BEGIN}\n{}{END}{after}", render(&entries))
 }
 
 /// Splits the page into the text before, between and after the marks. If the page has no marks, the
 /// table goes at its end.
-fn parts<'p>(page: &'p str, begin: &str, end: &str) -> (String, &'p str, &'p str) {
-    let marked = page.split_once(begin).and_then(|(before, rest)| {
-        let (inside, after) = rest.split_once(end)?;
+fn parts(page: &str) -> (String, &str, &str) {
+    let marked = page.split_once(BEGIN).and_then(|(before, rest)| {
+        let (inside, after) = rest.split_once(END)?;
         Some((before.to_owned(), inside, after))
     });
     marked.unwrap_or_else(|| match page {
@@ -191,10 +209,7 @@ fn render(entries: &[Entry]) -> String {
 mod tests {
     use super::*;
 
-    const TABLE: Table = Table {
-        name: "bench",
-        sections: &["put", "load", "quota"],
-    };
+    const SECTIONS: &[&str] = &["put", "load", "quota"];
 
     fn row(name: &'static str, cpu: &str) -> Row {
         Row {
@@ -207,27 +222,27 @@ mod tests {
     #[test]
     fn a_section_replaces_only_its_own_rows() {
         let old = [row("put", "1"), row("load", "2"), row("load", "3")];
-        let page = update_page("", &TABLE, &old, "Monday");
+        let page = update_page("", SECTIONS, &old, "Monday");
         let page = update_page(
             &page,
-            &TABLE,
+            SECTIONS,
             &[row("quota", "4"), row("other", "6")],
             "Tuesday",
         );
-        let page = update_page(&page, &TABLE, &[row("load", "5")], "Tuesday");
+        let page = update_page(&page, SECTIONS, &[row("load", "5")], "Tuesday");
         let expected = format!(
-            "# Benchmarks\n\n<!-- bench: begin -->\n- Monday: `put`\n- Tuesday: `load`, `quota`\n\n{HEAD}\
-             | `put` | | 1 | | | |\n| `load` | | 5 | | | |\n| `quota` | | 4 | | | |\n<!-- bench: end -->\n"
+            "# Benchmarks\n\n<!-- main: begin -->\n- Monday: `put`\n- Tuesday: `load`, `quota`\n\n{HEAD}\
+             | `put` | | 1 | | | |\n| `load` | | 5 | | | |\n| `quota` | | 4 | | | |\n<!-- main: end -->\n"
         );
         assert_eq!(page, expected);
     }
 
     #[test]
     fn text_around_the_marks_is_kept() {
-        let old = "top\n<!-- bench: begin -->\nforeign\n<!-- bench: end -->\n\nbottom\n";
-        let new = update_page(old, &TABLE, &[row("put", "1")], "Monday");
-        assert!(new.starts_with("top\n<!-- bench: begin -->\n- Monday: `put`\n\n| section"));
-        assert!(new.ends_with("| `put` | | 1 | | | |\n<!-- bench: end -->\n\nbottom\n"));
+        let old = "top\n<!-- main: begin -->\nforeign\n<!-- main: end -->\n\nbottom\n";
+        let new = update_page(old, SECTIONS, &[row("put", "1")], "Monday");
+        assert!(new.starts_with("top\n<!-- main: begin -->\n- Monday: `put`\n\n| section"));
+        assert!(new.ends_with("| `put` | | 1 | | | |\n<!-- main: end -->\n\nbottom\n"));
     }
 
     /// The page must have the format that the benchmark generates. Otherwise a run that measures
@@ -235,9 +250,7 @@ mod tests {
     #[test]
     fn docs_page_has_the_generated_format() {
         let page = include_str!("../../docs/reference/benchmarks.md");
-        for table in &TABLES {
-            assert_eq!(update_page(page, table, &[], "Monday"), page);
-        }
+        assert_eq!(update_page(page, TABLE, &[], "Monday"), page);
     }
 
     #[test]
