@@ -44,8 +44,8 @@ impl ExpiryGauges {
         })
     }
 
-    /// The expiry times of the certificate and of its CA.
-    pub(crate) fn times(&self) -> [Option<i64>; 2] {
+    /// The expiry times of the certificate and of its CA, in seconds since 1970.
+    pub fn times(&self) -> [Option<i64>; 2] {
         // Members keep their connections, so no handshake may load a renewed file for months.
         let state = self.reloader.check_soon();
         [state.expires(), state.authority_expires()]

@@ -22,7 +22,7 @@ pub struct Tls {
     pub members: Option<Arc<TlsAcceptor>>,
     /// For connections to other members.
     pub outgoing: Arc<TlsDialer>,
-    /// Gauges for the certificates' expiry times.
+    /// Gauges for the certificates' expiry times: those for clients, if any, then those for members.
     pub expiries: Vec<ExpiryGauges>,
 }
 

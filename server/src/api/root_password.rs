@@ -35,6 +35,11 @@ impl RootPassword {
         if password.is_empty() || Passwords::check(password).is_err() {
             return Err(failed("the password must be 1 to 72 bytes long"));
         }
+        if password.trim() != password {
+            tracing::warn!(
+                "the spaces at the start or end of --sternpost-root-password-file are part of the password: remove them unless that is intended"
+            );
+        }
         Ok(Some(Self(password.to_owned())))
     }
 

@@ -3,7 +3,7 @@
 use super::initial_data::InitialData;
 use crate::{api::RootPassword, backup::BackupPlan};
 use anyhow::anyhow;
-use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf};
+use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf, time::UNIX_EPOCH};
 use sternpost_auth::Tokens;
 use sternpost_config::{Config, join_urls};
 use sternpost_datadir::bootstrap;
@@ -27,11 +27,24 @@ pub fn run(mut config: Config) -> anyhow::Result<String> {
     // Use a temporary data directory, because `--auto-tls` creates certificates in it.
     let scratch = Scratch::new()?;
     config.data_dir.clone_from(&scratch.0);
-    Tls::open(&config)?;
+    warn_if_expired(&Tls::open(&config)?);
     Tokens::load(&config)?;
     InitialData::new(&config)?;
     RootPassword::read(&config)?;
     Ok(found)
+}
+
+/// Only a warning, because the server starts with such certificates, as etcd does.
+fn warn_if_expired(tls: &Tls) {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let sides = tls.expiries.iter().rev().zip(["peer", "client"]);
+    for (gauges, side) in sides {
+        for (end, what) in gauges.times().into_iter().zip(["certificate", "CA"]) {
+            if end.is_some_and(|end| end < now.cast_signed()) {
+                eprintln!("warning: the {what} for {side} TLS has expired: renew it");
+            }
+        }
+    }
 }
 
 /// A temporary directory, removed on drop.

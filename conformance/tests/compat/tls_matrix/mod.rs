@@ -3,6 +3,7 @@
 //! kubeadm's static pod.
 
 mod chains;
+mod check_config;
 mod clients;
 mod files;
 mod kubeadm;

@@ -1,0 +1,46 @@
+//! `--check-config` warns about files with which a server starts, but clients can't connect.
+
+use std::process::Command;
+use sternpost_conformance::binaries::sternpost;
+use sternpost_conformance::tls::authority::Subject;
+use sternpost_conformance::tls::pki::Pki;
+
+/// Returns the log of a successful check.
+fn check(flags: &[String]) -> String {
+    let mut command = Command::new(sternpost());
+    let output = command.arg("--check-config").args(flags).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn only_an_expired_certificate_causes_a_warning() {
+    let files = Pki::new();
+    let subject = || Subject::member("server", &["127.0.0.1".to_owned()]);
+    files.issue("valid", &subject());
+    files.issue("expired", &subject().expired());
+    for (client, peer) in [("valid", "expired"), ("expired", "valid")] {
+        let log = check(&[
+            files.flag("cert-file", &format!("{client}.crt")),
+            files.flag("key-file", &format!("{client}.key")),
+            files.flag("peer-cert-file", &format!("{peer}.crt")),
+            files.flag("peer-key-file", &format!("{peer}.key")),
+            "--listen-client-urls=https://127.0.0.1:0".to_owned(),
+            "--advertise-client-urls=https://127.0.0.1:0".to_owned(),
+        ]);
+        for (side, state) in [("client", client), ("peer", peer)] {
+            let has_warned = log.contains(&format!("certificate for {side} TLS has expired"));
+            assert_eq!(has_warned, state == "expired", "{log}");
+        }
+    }
+}
+
+#[test]
+fn only_a_password_with_outer_spaces_causes_a_warning() {
+    let files = Pki::new();
+    for (content, warns) in [("two words\r\n", false), ("word \n", true), (" word", true)] {
+        files.write("password", content);
+        let log = check(&[files.flag("sternpost-root-password-file", "password")]);
+        assert_eq!(log.contains("are part of the password"), warns, "{log}");
+    }
+}
