@@ -78,7 +78,7 @@ pub async fn section(options: &Options) -> Section {
         }
         rows.push(Row {
             name: "catch-up",
-            load: format!("Puts while a follower receives 200,000 missed ones by {mode}"),
+            load: format!("Puts while a follower that missed 200,000 writes catches up by {mode}"),
             throughput: compare(etcd.took_secs, ours.took_secs, " s until it has them"),
             p99: compare(etcd.p99_ms, ours.p99_ms, " ms"),
             memory: compare(etcd.follower_mib, ours.follower_mib, " MiB"),

@@ -41,16 +41,16 @@ enum Work {
 const WORKS: [(Work, &str); 7] = [
     (
         Work::Gets,
-        "100 keys with 2,000 versions each: transactions of 100 gets",
+        "Transactions that get 100 keys with 2,000 versions each",
     ),
-    (Work::OldLists(1), "Lists of them at one old revision"),
+    (Work::OldLists(1), "Lists of these keys at one old revision"),
     (
         Work::OldLists(1000),
-        "Lists of them at random old revisions",
+        "Lists of these keys at random old revisions",
     ),
     (
         Work::QuietWatch,
-        "Watches on another key from before all these versions",
+        "Watches on an unchanged key, starting at revision 1",
     ),
     (Work::Hash, "HashKV"),
     (Work::Compact, "Compaction"),

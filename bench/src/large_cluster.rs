@@ -122,7 +122,7 @@ pub async fn section(size: Size, options: &Options) -> Section {
     let (gb, rate) = (number(ours.loaded_gb), size.rate);
     let changes = Row {
         name: size.name,
-        load: format!("{gb} GB of Kubernetes objects, {rate} changes a second; p99 of puts"),
+        load: format!("{gb} GB of Kubernetes objects, with {rate} changes a second"),
         cpu: both(|it| it.cpu_us, " µs"),
         throughput: both(|it| it.restart_secs, " s for a restart"),
         p99: both(|it| it.put_p99, " ms"),
@@ -134,7 +134,8 @@ pub async fn section(size: Size, options: &Options) -> Section {
     };
     let reads = Row {
         name: size.name,
-        load: "Meanwhile: events of 5,000 watches; pages of 500 pods; lists as a stream".to_owned(),
+        load: "Three reads under that load: watch events, pages of 500 pods, and streamed lists"
+            .to_owned(),
         p99: [
             both(|it| it.event_p99, " ms"),
             both(|it| it.page_p99, " ms"),

@@ -186,7 +186,7 @@ pub const WORKLOADS: &[Workload] = &[
     },
     Workload {
         name: "watch-lat",
-        load: "Puts that 500 watchers receive; p99 of the events",
+        load: "Puts, each sent to 500 watchers. The p99 is the delay of an event",
         before: None,
         arguments: "--conns=10 --clients=50 watch-latency --streams=10 --watchers-per-stream=50 --put-total=400 --put-rate=100 --key-size=8 --val-size=64",
         operations: 400,

@@ -40,16 +40,20 @@ pub const WORKS: [(Work, &str, f64); 12] = [
     (Work::Pages(10_000, 0), "Pages of 10,000", 0.6),
     (
         Work::Pages(500, 2000),
-        "Pages of 500, 2,000 changes old",
+        "Pages of 500 at a revision that is 2,000 changes old",
         0.4,
     ),
     (
         Work::Pages(500, u64::MAX),
-        "Pages of 500, before the updates",
+        "Pages of 500 at the revision before the updates",
         0.5,
     ),
     (Work::KeysOnly, "All keys without values", 0.7),
-    (Work::Queue, "Queue: put, read the first, delete", 0.2),
+    (
+        Work::Queue,
+        "A queue: append a key, then read and delete the oldest",
+        0.2,
+    ),
     (Work::Compact, "Compaction", 0.5),
     (
         Work::DeleteRange,
