@@ -8,9 +8,10 @@ use sternpost_conformance::tls::pki::Pki;
 /// Returns the log of a successful check.
 fn check(flags: &[String]) -> String {
     let mut command = Command::new(sternpost());
-    let output = command.arg("--check-config").args(flags).output().unwrap();
+    let output = command.arg("--check-config").args(flags).output();
+    let output = output.expect("the server starts");
     assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stderr).unwrap()
+    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
