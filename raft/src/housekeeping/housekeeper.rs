@@ -28,9 +28,6 @@ use std::{
 use sternpost_storage::{Fault, FlushPace, Flusher, ReadHandle};
 use tokio::sync::mpsc;
 
-/// The memtable size that triggers a flush.
-const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
-
 /// The amount of unflushed log that triggers a flush. If only the number of entries were limited,
 /// large transactions would make the replay after a restart many times longer.
 pub(super) const FLUSH_LOG_BYTES: u64 = 32 << 20;
@@ -60,6 +57,8 @@ const LARGE_COMPACTION_ROWS: usize = 10_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) snapshot_entries: u64,
+    /// The size of the memtables that triggers a flush.
+    pub(crate) memtable_bytes: u64,
     pub(crate) compaction_batch: usize,
     pub(crate) compaction_sleep: Duration,
 }
@@ -243,7 +242,7 @@ impl HousekeeperLoop {
         self.flush_wanted
             || entries >= flush_entries(self.housekeeper.rules.snapshot_entries)
             || bytes >= FLUSH_LOG_BYTES
-            || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
+            || self.housekeeper.flusher.unflushed_bytes() >= self.housekeeper.rules.memtable_bytes
             || self.dead_rows_slow_down_reads()
             || entries > 0 && self.log_needs_space(bytes)
     }

@@ -281,6 +281,29 @@ async fn a_compaction_ends_with_a_flush_and_a_large_one_also_begins_with_one() {
     }
 }
 
+/// RocksDB's own flush of a full memtable isn't paced.
+#[tokio::test]
+async fn a_routine_flush_begins_before_a_memtable_is_full() {
+    const VALUE_BYTES: usize = 64 << 10;
+    for memtable_bytes in [4 << 20, 16 << 20] {
+        let dir = tempfile::tempdir().unwrap();
+        let work = Arc::new(Housekeeping::default());
+        let mut options = options(dir.path());
+        options.snapshot_entries = 100_000;
+        options.storage.write_buffer_bytes = memtable_bytes;
+        options.observer = work.clone();
+        let node = leading(options).await;
+        for seed in 0..memtable_bytes / 8 * 7 / VALUE_BYTES {
+            let put = put_random("key", VALUE_BYTES, seed as u64);
+            node.propose(put).await.unwrap();
+        }
+        let flush = nodes::until(|| work.0.lock().contains(&"flush"));
+        let flushed = tokio::time::timeout(Duration::from_secs(60), flush).await;
+        assert!(flushed.is_ok(), "no flush of {memtable_bytes} bytes");
+        node.shutdown().await;
+    }
+}
+
 #[tokio::test]
 async fn an_interrupted_compaction_continues_after_the_start() {
     let dir = tempfile::tempdir().unwrap();
