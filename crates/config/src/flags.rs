@@ -256,9 +256,9 @@ flags! {
     socket_reuse_address: bool as Bool = "false" => Supported at "socket-options.reuse-address";
     /// Serve the JSON gRPC gateway under /v3/.
     enable_grpc_gateway: bool as Bool = "true" => Supported;
-    /// Peer read timeout. No effect: Sternpost always reconnects to a peer after 5 seconds of silence.
+    /// Peer read timeout. No effect: Sternpost reconnects to a peer that has been silent for 5 seconds or the election timeout, whichever is longer.
     raft_read_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
-    /// Peer write timeout. No effect: Sternpost always reconnects to a peer after 5 seconds of silence.
+    /// Peer write timeout. No effect: Sternpost reconnects to a peer that has been silent for 5 seconds or the election timeout, whichever is longer.
     raft_write_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
 
     Clustering:
@@ -456,7 +456,7 @@ flags! {
     bootstrap_defrag_threshold_megabytes: u64 as Uint = "0" => NotApplicable;
     /// Maximum number of learners in the cluster.
     max_learners: u64 as Uint = "1" => Supported;
-    /// Memory that the member may use, such as 512MiB. 0 means the memory limit of its cgroup, or else the machine's memory. Not in etcd.
+    /// Memory that the member may use, such as 512MiB. 0 means the lowest of its cgroup's limit, its ulimit and the machine's memory. Not in etcd.
     sternpost_memory_limit: u64 as MemorySize = "0" => Supported;
     /// Bytes per second at which the daily scrub reads this member's data to find damage. 0 turns the scrub off. Not in etcd.
     sternpost_scrub_rate: u64 as Uint = "1048576" => Supported;
@@ -480,7 +480,7 @@ flags! {
     Backups:
     /// Where to store backups: a directory, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER. Without this flag, the member takes no backups. Not in etcd.
     sternpost_backup_url: String as Text = "" => Supported;
-    /// URL of an S3-compatible server. The default is the variable AWS_ENDPOINT_URL, or Amazon S3 if that variable is not set.
+    /// URL of an S3-compatible server. The default is the variable AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL. Without an endpoint, backups go to Amazon S3.
     sternpost_backup_s3_endpoint: String as Text = "" => Supported;
     /// Region of the S3 bucket. The default is the variable AWS_REGION.
     sternpost_backup_s3_region: String as Text = "" => Supported;

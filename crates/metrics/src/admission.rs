@@ -39,7 +39,7 @@ events! {
     ResponseRefused = "refused", "read_memory";
     /// The requests and responses of client connections already hold too much memory.
     MemoryRefused = "refused", "connection_memory";
-    /// Too many log entries are waiting to be applied, or there is no disk space for the raft log.
+    /// Too many writes are waiting to be committed or applied, or there is no disk space for the raft log.
     BacklogRefused = "refused", "raft_backlog";
     /// The store is at its quota, or the volume is full.
     SpaceRefused = "refused", "space";

@@ -27,7 +27,7 @@ families! {
         learner_lag: gauges("sternpost_learner_lag_seconds", &["To"]);
         /// Snapshots that are being sent to a member.
         snapshots_sending: gauges("etcd_network_snapshot_send_inflights_total", &["To"]);
-        /// Snapshots that a member has received and installed.
+        /// Snapshots that this member has sent and the other member has installed.
         snapshots_sent: counters("etcd_network_snapshot_send_success", &["To"]);
         /// Failed transfers of a snapshot to a member.
         snapshot_send_failures: counters("etcd_network_snapshot_send_failures", &["To"]);

@@ -15,7 +15,7 @@ const GAUGES: [(&str, &str); 2] = [
     ),
     (
         "sternpost_tls_ca_expiry_timestamp_seconds",
-        "When the first CA in this member's certificate chain expires, in seconds since 1970. If all trusted CAs expire before that, it is when the last of them expires.",
+        "The earliest expiry of a CA in this member's certificate chain, in seconds since 1970. If all trusted CAs expire before that, it is when the last of them expires.",
     ),
 ];
 

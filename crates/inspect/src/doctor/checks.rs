@@ -199,7 +199,7 @@ checks! {
         ("Authentication is on, and etcd is older than 3.5.33, 3.6.14 or 3.7.1. Such an etcd skips some permission checks that Sternpost makes."),
         "Before the switch, make sure that each client's roles cover all keys that it uses.";
     SwitchTokens: warning "switch-tokens",
-        ("Authentication is on, and etcd is older than 3.4.42, 3.5.28 or 3.6.9. Such an etcd serves member list, status, alarm and lease calls without a login, but Sternpost doesn't."),
+        ("Authentication is on, and etcd is older than 3.4.42, 3.5.28 or 3.6.9. Such an etcd serves some or all of the member list, status, alarm and lease calls without a login, but Sternpost doesn't."),
         "Before the switch, make sure that probes and jobs log in as a user for these calls. If you run Patroni, upgrade Patroni to 4.1.1 or later.";
     SwitchV2Keys: critical "switch-v2-keys",
         ("The v2 API is enabled and has keys."),
