@@ -22,7 +22,7 @@ pub fn describe() -> String {
         output("uname", &["-r"]),
         version(&binaries::sternpost(), "Sternpost Version:"),
         version(&binaries::sternpost(), "Git SHA:"),
-        profile(&binaries::sternpost()),
+        build(&binaries::sternpost()),
         [
             version(&binaries::etcd(), "etcd Version:"),
             version(&binaries::etcd(), "Go Version:")
@@ -31,14 +31,14 @@ pub fn describe() -> String {
     )
 }
 
-/// Derives the cargo profile of a binary from the name of its directory. Cargo names the directory
-/// after the profile, except for the `dev` profile.
-fn profile(binary: &Path) -> String {
+/// The manual's name for the build of a binary. Cargo names its directory after the profile.
+fn build(binary: &Path) -> &'static str {
     let directory = binary.parent().and_then(Path::file_name);
-    match directory.map(|name| name.to_string_lossy()) {
-        Some(name) if name == "debug" => "dev".to_owned(),
-        Some(name) => name.into_owned(),
-        None => "unknown".to_owned(),
+    match directory.and_then(|name| name.to_str()) {
+        Some("debug") => "development",
+        Some("release") => "optimised",
+        Some("dist") => "release",
+        _ => "unknown",
     }
 }
 
