@@ -48,7 +48,8 @@ pub enum FlushPace {
 pub(super) struct DiskRate {
     pub(super) pace: Arc<DiskPace>,
     /// RocksDB's own flushes aren't routine: they begin only when a memtable is full.
-    is_flush_routine: AtomicBool,
+    routine_flushes: AtomicUsize,
+    urgent_flushes: AtomicUsize,
     urgent_rewrites: AtomicUsize,
     is_behind: AtomicBool,
 }
@@ -73,13 +74,15 @@ impl DiskRate {
         }
     }
 
-    /// Runs `flush` at this pace. A flush at full pace also speeds up a routine flush that is
-    /// running, because it has to wait for that one.
+    /// Runs `flush` at this pace. Flushes run one at a time, so the full pace applies to all.
     pub(super) fn flushing<T>(&self, pace: FlushPace, flush: impl FnOnce() -> T) -> T {
-        let is_routine = &self.is_flush_routine;
-        is_routine.store(pace == FlushPace::Routine, Ordering::Relaxed);
+        let running = match pace {
+            FlushPace::Full => &self.urgent_flushes,
+            FlushPace::Routine => &self.routine_flushes,
+        };
+        running.fetch_add(1, Ordering::Relaxed);
         let result = flush();
-        is_routine.store(false, Ordering::Relaxed);
+        running.fetch_sub(1, Ordering::Relaxed);
         result
     }
 
@@ -101,7 +104,9 @@ impl DiskRate {
     /// The job that a flush or a compaction counts as, if it is paced.
     fn paced_job(&self, is_flush: bool) -> Option<Job> {
         if is_flush {
-            return (self.is_flush_routine.load(Ordering::Relaxed)).then_some(Job::Flush);
+            let is_routine = self.routine_flushes.load(Ordering::Relaxed) > 0
+                && self.urgent_flushes.load(Ordering::Relaxed) == 0;
+            return is_routine.then_some(Job::Flush);
         }
         let is_urgent = self.urgent_rewrites.load(Ordering::Relaxed) > 0;
         (!is_urgent && !self.is_behind.load(Ordering::Relaxed)).then_some(Job::Rewrite)
@@ -175,9 +180,12 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_at_full_pace_ends_the_limit_of_a_routine_one() {
+    fn no_flush_is_paced_during_an_urgent_one_whichever_begins_first() {
         let rate = DiskRate::default();
-        let job = || rate.flushing(FlushPace::Full, || rate.paced_job(true));
-        assert!(rate.flushing(FlushPace::Routine, job).is_none());
+        let (full, routine) = (FlushPace::Full, FlushPace::Routine);
+        for (first, second) in [(routine, full), (full, routine)] {
+            let job = || rate.flushing(second, || rate.paced_job(true));
+            assert!(rate.flushing(first, job).is_none(), "{first:?}");
+        }
     }
 }
