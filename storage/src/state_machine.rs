@@ -440,6 +440,11 @@ impl Flusher {
         self.shared.backend().unflushed_bytes()
     }
 
+    /// Whether a memtable is nearly full. The store flushes a full one on its own, at full pace.
+    pub fn is_nearly_full(&self) -> bool {
+        self.shared.backend().is_nearly_full()
+    }
+
     /// Roughly how many dead rows reads have passed that a flush would drop.
     pub fn skipped_rows(&self) -> u64 {
         self.shared.backend().skipped_rows()

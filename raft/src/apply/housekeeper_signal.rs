@@ -14,7 +14,8 @@ use std::{
 /// After this many applied entries, or `WAKE_BYTES` bytes, the housekeeper is woken to check
 /// whether a flush is due.
 const WAKE_ENTRIES: u64 = 256;
-const WAKE_BYTES: u64 = 2 << 20;
+/// An eighth of the smallest memtable, so that the housekeeper flushes it before it is full.
+const WAKE_BYTES: u64 = 256 << 10;
 
 /// Wakes the housekeeper. The apply worker and the node hold it.
 #[derive(Clone)]

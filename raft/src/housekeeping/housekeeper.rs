@@ -28,6 +28,9 @@ use std::{
 use sternpost_storage::{Fault, FlushPace, Flusher, ReadHandle};
 use tokio::sync::mpsc;
 
+/// The size of all memtables together that triggers a flush.
+const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
+
 /// The amount of unflushed log that triggers a flush. If only the number of entries were limited,
 /// large transactions would make the replay after a restart many times longer.
 pub(super) const FLUSH_LOG_BYTES: u64 = 32 << 20;
@@ -57,8 +60,6 @@ const LARGE_COMPACTION_ROWS: usize = 10_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) snapshot_entries: u64,
-    /// The size of the memtables that triggers a flush.
-    pub(crate) memtable_bytes: u64,
     pub(crate) compaction_batch: usize,
     pub(crate) compaction_sleep: Duration,
 }
@@ -242,9 +243,16 @@ impl HousekeeperLoop {
         self.flush_wanted
             || entries >= flush_entries(self.housekeeper.rules.snapshot_entries)
             || bytes >= FLUSH_LOG_BYTES
-            || self.housekeeper.flusher.unflushed_bytes() >= self.housekeeper.rules.memtable_bytes
+            || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
+            || entries > 0 && self.should_flush_before_rocksdb()
             || self.dead_rows_slow_down_reads()
             || entries > 0 && self.log_needs_space(bytes)
+    }
+
+    /// RocksDB's own flush of a full memtable isn't paced, so it delays the log's syncs. That is
+    /// accepted during a compaction: with small memtables, flushes could leave no time for its steps.
+    fn should_flush_before_rocksdb(&self) -> bool {
+        self.compaction.wanted_since.is_none() && self.housekeeper.flusher.is_nearly_full()
     }
 
     /// Whether the log can't grow, and a flush would allow a purge.

@@ -212,8 +212,6 @@ fn purger(context: &Context, retention: Retention, purges: watch::Sender<Option<
 fn rules(options: &NodeOptions) -> Rules {
     Rules {
         snapshot_entries: options.snapshot_entries,
-        // RocksDB flushes a full memtable itself, without pacing. That would delay the log's syncs.
-        memtable_bytes: options.storage.write_buffer_bytes as u64 / 4 * 3,
         compaction_batch: options.compaction_batch,
         compaction_sleep: options.compaction_sleep,
     }

@@ -305,6 +305,31 @@ async fn a_routine_flush_begins_before_a_memtable_is_full() {
 }
 
 #[tokio::test]
+async fn a_nearly_full_memtable_does_not_interrupt_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let work = Arc::new(Housekeeping::default());
+    let mut options = options(dir.path());
+    options.snapshot_entries = 100_000;
+    options.storage.write_buffer_bytes = 4 << 20;
+    options.compaction_batch = 2;
+    options.compaction_sleep = Duration::from_millis(100);
+    options.observer = work.clone();
+    let node = leading(options).await;
+    let answers = join((0..500).map(|_| node.propose(put("key", "value")))).await;
+    assert!(answers.iter().all(Result::is_ok));
+    node.propose(compact(500)).await.unwrap();
+    for seed in 0..7 {
+        let eighth = put_random("large", 512 << 10, seed);
+        node.propose(eighth).await.unwrap();
+    }
+    let before = work.0.lock().len();
+    nodes::until(|| work.0.lock().len() >= before + 2).await;
+    assert!(!node.reads().view().compaction_finished());
+    assert!(!work.0.lock().contains(&"flush"));
+    node.shutdown().await;
+}
+
+#[tokio::test]
 async fn an_interrupted_compaction_continues_after_the_start() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path());

@@ -204,6 +204,11 @@ pub(crate) trait Backend: Read {
     /// Bytes written since the last explicit flush. May be slightly too high.
     fn unflushed_bytes(&self) -> u64;
 
+    /// Whether the engine will soon flush on its own, at full pace.
+    fn is_nearly_full(&self) -> bool {
+        false
+    }
+
     /// Roughly how many replaced and deleted rows scans have passed in memory since the last flush.
     /// A flush would spare later scans that work.
     fn skipped_rows(&self) -> u64 {

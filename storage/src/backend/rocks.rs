@@ -63,6 +63,8 @@ struct Database {
     /// Bytes written since the last explicit flush. RocksDB's automatic flushes
     /// aren't subtracted, so the number may be too high.
     unflushed_bytes: AtomicU64,
+    /// See [`StorageOptions::write_buffer_bytes`].
+    write_buffer_bytes: usize,
     /// See [`Backend::skipped_rows`].
     skipped_rows: AtomicU64,
     /// The size of the leases, users and roles in the files, as of the last flush or rewrite.
@@ -133,6 +135,7 @@ impl Rocks {
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
+            write_buffer_bytes: options.write_buffer_bytes,
             skipped_rows: AtomicU64::new(0),
             record_bytes: AtomicU64::new(0),
             attachment_bytes: AtomicU64::new(0),
@@ -411,6 +414,16 @@ impl Backend for Rocks {
 
     fn unflushed_bytes(&self) -> u64 {
         self.database.unflushed_bytes.load(Ordering::Relaxed)
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        let database = &self.database;
+        let is_nearly_full = |family| {
+            let full = rocks_options::memtable_bytes(family, database.write_buffer_bytes) as u64;
+            let used = database.property(family, properties::CUR_SIZE_ACTIVE_MEM_TABLE);
+            used.is_ok_and(|used| used >= full / 4 * 3)
+        };
+        Family::ALL.into_iter().any(is_nearly_full)
     }
 
     fn skipped_rows(&self) -> u64 {

@@ -136,6 +136,15 @@ fn memtable_bytes_max(storage: &StorageOptions) -> usize {
     (4 * storage.write_buffer_bytes).max(16 << 20)
 }
 
+/// The size at which RocksDB flushes a memtable of this family.
+pub(super) fn memtable_bytes(family: Family, write_buffer_bytes: usize) -> usize {
+    match family {
+        Family::Cur | Family::Log => write_buffer_bytes,
+        Family::Ver => write_buffer_bytes / VER_BUFFER_DIVISOR,
+        Family::Meta => write_buffer_bytes / META_BUFFER_DIVISOR,
+    }
+}
+
 /// Returns the options of all column families.
 pub(super) fn families(
     options: &StorageOptions,
@@ -166,11 +175,7 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
         .get_options_from_string(setting)
         .expect("RocksDB knows the option");
     family_options.set_block_based_table_factory(&table(family, cache));
-    family_options.set_write_buffer_size(match family {
-        Family::Cur | Family::Log => options.write_buffer_bytes,
-        Family::Ver => options.write_buffer_bytes / VER_BUFFER_DIVISOR,
-        Family::Meta => options.write_buffer_bytes / META_BUFFER_DIVISOR,
-    });
+    family_options.set_write_buffer_size(memtable_bytes(family, options.write_buffer_bytes));
     family_options.set_max_write_buffer_number(BUFFERS_MAX);
     family_options.set_arena_block_size(match family {
         Family::Cur => CUR_ARENA_BLOCK_BYTES,

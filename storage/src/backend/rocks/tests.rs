@@ -235,6 +235,29 @@ fn unflushed_bytes_approximate_the_memory_of_small_rows() {
     );
 }
 
+#[test]
+fn each_memtable_is_nearly_full_at_three_quarters_of_its_own_size() {
+    const VALUE_BYTES: usize = 16 << 10;
+    let manual = Manual::new();
+    let fill_eighths = |family, eighths: std::ops::Range<usize>| {
+        let bytes = rocks_options::memtable_bytes(family, manual.rocks.database.write_buffer_bytes);
+        let rows = bytes / 8 / VALUE_BYTES;
+        for number in eighths.start * rows..eighths.end * rows {
+            let batch = row(family, number as u32, Some(&[0; VALUE_BYTES]));
+            manual.rocks.write(&batch).unwrap();
+        }
+    };
+    for family in Family::ALL {
+        manual.rocks.flush().unwrap();
+        for any in Family::ALL {
+            fill_eighths(any, 0..5);
+        }
+        assert!(!manual.flusher.is_nearly_full(), "{family:?}");
+        fill_eighths(family, 5..7);
+        assert!(manual.flusher.is_nearly_full(), "{family:?}");
+    }
+}
+
 /// Writes until RocksDB starts a new memtable, but at most 8 MiB. Returns the number of bytes
 /// written.
 fn memtable_capacity(options: &StorageOptions, family: Family) -> u64 {
