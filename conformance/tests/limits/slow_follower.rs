@@ -31,6 +31,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 const LOAD_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit until the follower has applied everything.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(180);
+/// Time limit from then until it serves clients.
+const SERVES_WITHIN: Duration = Duration::from_secs(10);
 
 /// The writes to send.
 #[derive(Clone, Copy)]
@@ -135,15 +137,17 @@ async fn applied(cluster: &Cluster, nth: usize) -> u64 {
     status.raft_applied_index
 }
 
-async fn keys(mut client: Client) -> HashSet<Bytes> {
+async fn keys(client: Client) -> HashSet<Bytes> {
     let request = pb::RangeRequest {
         key: "\0".into(),
         range_end: "\0".into(),
         keys_only: true,
         ..Default::default()
     };
-    let reply = client.kv.range(request).await.expect("it is served");
-    reply
+    // A member that lagged may still send its clients away for a moment.
+    let range = || async { client.kv.clone().range(request.clone()).await.ok() };
+    wait::until_async("the follower serves", SERVES_WITHIN, range)
+        .await
         .into_inner()
         .kvs
         .into_iter()

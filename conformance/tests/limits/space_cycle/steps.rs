@@ -117,6 +117,8 @@ impl Run {
         let used = 3 * self.volume_bytes - space.free_bytes();
         let bytes = self.volume_bytes.max(used + 4 * MIB);
         space.resize(bytes).expect("the files fit");
+        // A store sizes its files for the volume that it is opened on.
+        self.restart(away).await;
     }
 
     /// Another program fills all volumes while the members rewrite their files, and so takes the
