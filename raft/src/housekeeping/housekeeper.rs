@@ -291,6 +291,7 @@ impl HousekeeperLoop {
         let flushed = self.housekeeper.flusher.flush_at(pace);
         let must_retry = matches!(flushed, Err(Fault::DiskFull(_)));
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
+        self.housekeeper.counters.set_flush_lacks_space(must_retry);
         flushed?;
         self.has_unflushed_deletions = false;
         self.volume.files_changed(bytes);

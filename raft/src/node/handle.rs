@@ -10,7 +10,7 @@ use crate::{
     housekeeping::{ReclaimRequest, Waiter},
     peer::{Endpoint, EndpointParts, PeerService},
     space::Space,
-    status::now_us,
+    status::{disk_stays_full, now_us},
     types::{
         Data, Identity, Leadership, MembershipError, ProposalGuard, ProposeError, ReadIndexError,
         Reply, TransferError, etcd_change::VIRTUAL_VOTER,
@@ -388,10 +388,18 @@ impl RaftNode {
     async fn reclaim(&self, request: fn(Waiter) -> ReclaimRequest) -> Result<(), Fault> {
         let stopped = || Fault::Backend("the node has stopped".into());
         let (waiter, outcome) = oneshot::channel();
-        let sent = self.inner.callers.reclaims.send(request(waiter)).await;
-        sent.map_err(|_| stopped())?;
-        self.inner.context.housekeeper_signal.wake();
-        outcome.await.unwrap_or_else(|_| Err(stopped()))
+        let reclaimed = async {
+            let sent = self.inner.callers.reclaims.send(request(waiter)).await;
+            sent.map_err(|_| stopped())?;
+            self.inner.context.housekeeper_signal.wake();
+            outcome.await.unwrap_or_else(|_| Err(stopped()))
+        };
+        // On a full disk, the housekeeper itself may be waiting for the apply thread.
+        tokio::select! {
+            biased;
+            result = reclaimed => result,
+            full = disk_stays_full(&self.inner.context.counters) => Err(full),
+        }
     }
 
     /// The space on the store's volume.

@@ -50,6 +50,7 @@ pub(crate) struct NodeCounters {
     sole_blockers: Mutex<usize>,
     stalled: AtomicBool,
     applying: WriteTracker,
+    flush_lacks_space: AtomicBool,
     /// See [`NodeCounters::set_last_tick`]; 0 for never.
     last_tick_us: AtomicU64,
 }
@@ -211,6 +212,17 @@ impl NodeCounters {
     /// Tracks how long the current batch of entries has been waiting to be applied.
     pub(crate) fn applying(&self) -> &WriteTracker {
         &self.applying
+    }
+
+    /// Records whether the last flush has failed because the disk was full.
+    pub(crate) fn set_flush_lacks_space(&self, lacks_space: bool) {
+        self.flush_lacks_space.store(lacks_space, Ordering::Relaxed);
+    }
+
+    /// Whether a flush or the apply thread waits for disk space.
+    pub(crate) fn store_lacks_space(&self) -> bool {
+        self.flush_lacks_space.load(Ordering::Relaxed)
+            || self.applying.waits().is_some_and(|it| it.full.is_some())
     }
 
     /// Records when the raft thread last ran (see `now_us`). 0 means that the thread need not be

@@ -18,3 +18,14 @@ pub(crate) fn wait_for_space(counters: &NodeCounters, full: &Fault) -> bool {
     std::thread::sleep(FULL_DISK_RETRY);
     counters.is_running()
 }
+
+/// Returns once the store is found waiting for space. It has a few attempts before each check, since
+/// space may just have been freed.
+pub(crate) async fn disk_stays_full(counters: &NodeCounters) -> Fault {
+    loop {
+        tokio::time::sleep(3 * FULL_DISK_RETRY).await;
+        if counters.store_lacks_space() {
+            return Fault::DiskFull("no space left on device".into());
+        }
+    }
+}

@@ -15,7 +15,7 @@ pub use self::counters::BACKLOG_MAX;
 pub(crate) use self::{
     counters::{NodeCounters, now_us},
     faults::{FaultReporter, PanicGuard},
-    full_disk::{FULL_DISK_RETRY, wait_for_space},
+    full_disk::{FULL_DISK_RETRY, disk_stays_full, wait_for_space},
     stop::stopped,
     writing::{Wait, WriteTracker},
 };

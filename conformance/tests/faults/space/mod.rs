@@ -3,6 +3,8 @@
 //!
 //! The tests need root to mount volumes. Without root they are skipped.
 
+mod defragment;
+
 use bytes::Bytes;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
