@@ -20,6 +20,7 @@ use sternpost_conformance::volume::slow::SlowDisk;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
+use tonic::Code;
 
 /// Limit for the size of a log on disk.
 const LOG_MAX: u64 = 128 << 20;
@@ -145,7 +146,12 @@ async fn keys(client: Client) -> HashSet<Bytes> {
         ..Default::default()
     };
     // A member that lagged may still send its clients away for a moment.
-    let range = || async { client.kv.clone().range(request.clone()).await.ok() };
+    let range = || async {
+        match client.kv.clone().range(request.clone()).await {
+            Err(status) if status.code() == Code::Unavailable => None,
+            answer => Some(answer.expect("the follower lists its keys")),
+        }
+    };
     wait::until_async("the follower serves", SERVES_WITHIN, range)
         .await
         .into_inner()
