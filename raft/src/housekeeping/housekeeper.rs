@@ -291,7 +291,9 @@ impl HousekeeperLoop {
         let flushed = self.housekeeper.flusher.flush_at(pace);
         let must_retry = matches!(flushed, Err(Fault::DiskFull(_)));
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
-        self.housekeeper.counters.set_flush_lacks_space(must_retry);
+        if must_retry {
+            self.housekeeper.counters.count_full_disk();
+        }
         flushed?;
         self.has_unflushed_deletions = false;
         self.volume.files_changed(bytes);

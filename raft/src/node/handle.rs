@@ -374,30 +374,34 @@ impl RaftNode {
     }
 
     /// Waits until the rows that the current compact revision makes obsolete have been removed, and
-    /// no longer count in `dbSize`. Returns early if the node stops or the disk is full.
-    pub async fn wait_compacted(&self) {
-        // The compaction has taken effect anyway, and the housekeeper logs a failure.
-        let _ = self.reclaim(ReclaimRequest::Compaction).await;
+    /// no longer count in `dbSize`. Fails if a full disk prevents their removal. Returns early if
+    /// the node stops, or if only their space can't be freed.
+    pub async fn wait_compacted(&self) -> Result<(), Fault> {
+        let reclaimed = self.reclaim(ReclaimRequest::Compaction);
+        // The housekeeper logs a failed rewrite, and repeats it.
+        self.unless_full(reclaimed).await.map(drop)
     }
 
     /// Returns freed disk space to the file system while the node serves requests.
     pub async fn defragment(&self) -> Result<(), Fault> {
-        self.reclaim(ReclaimRequest::Defragmentation).await
+        let reclaimed = self.reclaim(ReclaimRequest::Defragmentation);
+        self.unless_full(reclaimed).await?
     }
 
     async fn reclaim(&self, request: fn(Waiter) -> ReclaimRequest) -> Result<(), Fault> {
         let stopped = || Fault::Backend("the node has stopped".into());
         let (waiter, outcome) = oneshot::channel();
-        let reclaimed = async {
-            let sent = self.inner.callers.reclaims.send(request(waiter)).await;
-            sent.map_err(|_| stopped())?;
-            self.inner.context.housekeeper_signal.wake();
-            outcome.await.unwrap_or_else(|_| Err(stopped()))
-        };
-        // On a full disk, the housekeeper itself may be waiting for the apply thread.
+        let sent = self.inner.callers.reclaims.send(request(waiter)).await;
+        sent.map_err(|_| stopped())?;
+        self.inner.context.housekeeper_signal.wake();
+        outcome.await.unwrap_or_else(|_| Err(stopped()))
+    }
+
+    /// The housekeeper can't report a full disk itself, since it may be waiting for the apply thread.
+    async fn unless_full<T>(&self, work: impl Future<Output = T>) -> Result<T, Fault> {
         tokio::select! {
             biased;
-            result = reclaimed => result,
+            result = work => Ok(result),
             full = disk_stays_full(&self.inner.context.counters) => Err(full),
         }
     }

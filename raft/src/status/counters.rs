@@ -50,7 +50,7 @@ pub(crate) struct NodeCounters {
     sole_blockers: Mutex<usize>,
     stalled: AtomicBool,
     applying: WriteTracker,
-    flush_lacks_space: AtomicBool,
+    full_disk_failures: AtomicU64,
     /// See [`NodeCounters::set_last_tick`]; 0 for never.
     last_tick_us: AtomicU64,
 }
@@ -214,15 +214,14 @@ impl NodeCounters {
         &self.applying
     }
 
-    /// Records whether the last flush has failed because the disk was full.
-    pub(crate) fn set_flush_lacks_space(&self, lacks_space: bool) {
-        self.flush_lacks_space.store(lacks_space, Ordering::Relaxed);
+    /// Records that a flush or a write of the store has failed because the disk was full.
+    pub(crate) fn count_full_disk(&self) {
+        self.full_disk_failures.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether a flush or the apply thread waits for disk space.
-    pub(crate) fn store_lacks_space(&self) -> bool {
-        self.flush_lacks_space.load(Ordering::Relaxed)
-            || self.applying.waits().is_some_and(|it| it.full.is_some())
+    /// How often [`NodeCounters::count_full_disk`] was called.
+    pub(crate) fn full_disk_failures(&self) -> u64 {
+        self.full_disk_failures.load(Ordering::Relaxed)
     }
 
     /// Records when the raft thread last ran (see `now_us`). 0 means that the thread need not be

@@ -234,7 +234,7 @@ async fn compaction_runs_during_traffic() {
         changes.extend(chunk.changes.iter().copied());
     }
     assert_eq!(changes, [StateChange::Compacted(300)]);
-    node.wait_compacted().await;
+    node.wait_compacted().await.unwrap();
     let view = node.reads().view();
     assert!(view.compaction_finished());
     assert_eq!(view.compact_revision(), 300);
@@ -274,7 +274,7 @@ async fn a_compaction_ends_with_a_flush_and_a_large_one_also_begins_with_one() {
             assert!(answers.iter().all(Result::is_ok));
         }
         node.propose(compact(revision)).await.unwrap();
-        node.wait_compacted().await;
+        node.wait_compacted().await.unwrap();
         assert_eq!(work.0.lock().first(), Some(&first));
         assert_eq!(work.0.lock().last(), Some(&"flush"));
         node.shutdown().await;
@@ -348,7 +348,7 @@ async fn an_interrupted_compaction_continues_after_the_start() {
     options.compaction_batch = 1000;
     options.compaction_sleep = Duration::from_millis(1);
     let node = leading(options).await;
-    node.wait_compacted().await;
+    node.wait_compacted().await.unwrap();
     assert!(node.reads().view().compaction_finished());
     node.shutdown().await;
 }
@@ -466,7 +466,7 @@ async fn requests_fail_after_shutdown() {
         ReadIndexError::Stopped
     );
     assert!(node.defragment().await.is_err());
-    node.wait_compacted().await;
+    node.wait_compacted().await.unwrap();
 }
 
 #[tokio::test]

@@ -112,7 +112,7 @@ fn lagging_member_gets_two_snapshots_in_a_row_under_load() {
         node.propose(compact(node.reads().view().revision() - 5))
             .await
             .unwrap();
-        node.wait_compacted().await;
+        node.wait_compacted().await.unwrap();
         node.defragment().await.unwrap();
         cluster.caught_up(1, 3).await;
         cluster.stop_all().await;

@@ -49,7 +49,8 @@ pub async fn compact(
     let physical = request.physical;
     let outcome = proposer.propose(actor, Verb::Compaction(request)).await?;
     if physical {
-        proposer.member.node.wait_compacted().await;
+        let removed = proposer.member.node.wait_compacted().await;
+        removed.map_err(|_full| ApiError::NoSpace)?;
     }
     Ok(pb::CompactionResponse {
         header: Some(proposer.member.header(outcome.revision)),

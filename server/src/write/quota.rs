@@ -121,8 +121,11 @@ impl Quota {
     /// Raises the alarm if `cost` exceeds the quota even without the compacted versions.
     async fn enforce_limit(&self, cost: u64) -> Result<(), ApiError> {
         if self.exceeds(cost) && !self.has_raised_no_space() {
+            // This member's full disk is no reason for an alarm, which would affect all members.
             self.in_time(self.proposer.member.node.wait_compacted())
-                .await?;
+                .await?
+                .map_err(|_full| ApiError::RequestTooManyRequests)
+                .inspect_err(|_| AdmissionEvent::SpaceRefused.count())?;
         }
         if !self.exceeds(cost) {
             return Ok(());

@@ -1,6 +1,6 @@
 //! A defragmentation waits for the compaction before it, which can't continue without flushes.
 
-use super::{LOG_SPACE, RETRY_LIMIT, ok_or_skip, put_random};
+use super::{LOG_SPACE, RETRY_LIMIT, ok_or_skip, put_random, random};
 use sternpost_conformance::cluster::Plan;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::volume::space::Space;
@@ -8,13 +8,14 @@ use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_cannot_flush_returns_an_error() {
+async fn a_member_that_cannot_flush_returns_errors_and_raises_no_alarm() {
     let Some(space) = ok_or_skip(Space::create(2 * LOG_SPACE)) else {
         return;
     };
     let mut cluster = Plan::new(Kind::Sternpost, 1)
         .flag("--compaction-batch-limit=1")
         .flag("--compaction-sleep-interval=1h")
+        .flag("--quota-backend-bytes=2500000")
         .prepare();
     cluster.place_data(0, space.path());
     cluster.start(0);
@@ -41,6 +42,11 @@ async fn a_member_that_cannot_flush_returns_an_error() {
     };
     wait::until("a flush fails", RETRY_LIMIT, has_failed);
 
+    // The put would fit into the quota after the compaction.
+    let put = client.kv.put(random(0)).await;
+    let refused = put.expect_err("it doesn't fit yet");
+    assert_eq!(refused.message(), "etcdserver: too many requests");
+
     let defragment = async || {
         let mut maintenance = client.maintenance.clone();
         let call = maintenance.defragment(pb::DefragmentRequest {});
@@ -51,4 +57,5 @@ async fn a_member_that_cannot_flush_returns_an_error() {
     assert!(refused.message().contains("Free space"), "{refused}");
     space.release();
     defragment().await.expect("there is space again");
+    put_random(&mut client, 0).await;
 }
