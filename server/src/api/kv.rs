@@ -4,11 +4,10 @@ use super::{generated::kv_server::Kv, long_txn, timing::record_duration, txn, va
 use crate::{
     actor::Actor,
     admission::{CALL_COST, Charges},
-    audit::is_read_only,
     error::ApiError,
     member::Member,
     read::stream::RangeStream,
-    rpc::{self, Reply, ReplyStream},
+    rpc::{self, Reply, ReplyStream, is_read_only},
     services::Services,
     write::{admission::Ticket, compactor, demand::Demand, quota},
 };

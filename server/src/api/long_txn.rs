@@ -6,11 +6,10 @@ use super::{txn, validate};
 use crate::{
     actor::Actor,
     admission::Flow,
-    audit::is_read_only,
     error::ApiError,
     member::Member,
     read::ReadClass,
-    rpc::Reply,
+    rpc::{Reply, is_read_only},
     services::Services,
     write::{
         demand::Demand,

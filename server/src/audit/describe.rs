@@ -79,13 +79,6 @@ pub fn decode_short_txn(message: &Bytes) -> Option<pb::TxnRequest> {
     is_short.then(|| decode_txn(message.clone()).ok())?
 }
 
-/// Whether all operations of both branches are ranges, so that the transaction needs no raft log
-/// entry. As in etcd, a transaction that contains a nested transaction counts as a write.
-pub fn is_read_only(txn: &pb::TxnRequest) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.all(|operation| matches!(operation.request, Some(Request::RequestRange(_))))
-}
-
 /// Describes the creation of a watch.
 pub fn describe_watch(create: &pb::WatchCreateRequest) -> Value {
     let mut what = span(&create.key, &create.range_end);

@@ -31,6 +31,7 @@ mod large;
 mod limits;
 mod older_clients;
 mod policy;
+mod read_only;
 mod recorder;
 mod request_body;
 mod response_body;
@@ -47,6 +48,7 @@ pub use handler::{
     server_stream, unary, unary_with,
 };
 pub use policy::MethodPolicy;
+pub use read_only::is_read_only;
 pub use response_body::ResponseBody;
 pub use router::Router;
 pub use slow::SlowCallLog;

@@ -1,6 +1,7 @@
 //! Warnings about slow calls. They use etcd's log texts, because operators search for those.
 
-use crate::audit::{describe_request, is_read_only};
+use super::is_read_only;
+use crate::audit::describe_request;
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::Value;

@@ -1,7 +1,8 @@
 //! The span of a request, with etcd's name and attributes. Attributes contain keys, but never
 //! values, passwords or tokens.
 
-use crate::audit::{decode_short_txn, is_read_only};
+use super::is_read_only;
+use crate::audit::decode_short_txn;
 use bytes::Bytes;
 use prost::Message;
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
