@@ -97,7 +97,7 @@ impl Writer {
             // Sync first: the purge record may have been written just now, and it must be durable
             // before segments are removed.
             self.sync()?;
-            return self.free_segments(purged.index);
+            return self.free_segments(purged.index, Self::keeps_purged);
         }
         while !inner.closing {
             let queued = inner.tail.marks.purged;
@@ -136,7 +136,7 @@ impl Writer {
             upto = upto.index,
             "raft log: no space left on device; purged all entries that the store has flushed"
         );
-        self.free_segments(upto.index)
+        self.free_segments(upto.index, Self::keeps_purged)
     }
 
     /// Removes the segments that contain only purged entries. The purge must be durable.
@@ -145,7 +145,7 @@ impl Writer {
         let Some(purged) = purged else {
             return Ok(());
         };
-        self.free_segments(purged.index)?;
+        self.free_segments(purged.index, |it| it.keeps_purged() || it.is_busy())?;
         let files = self.shared.files.clone();
         self.noted.retain(|noted| {
             // A file that can't be removed now is removed with the next purge.
@@ -177,10 +177,21 @@ impl Writer {
         self.spare.is_some() && self.recheck_space() && self.check_share().is_ok()
     }
 
+    /// Whether removals are left to a later batch. Each needs a sync, and on a slow disk several in
+    /// series would make the queued writes time out. The log must have room to go on without them.
+    fn is_busy(&self) -> bool {
+        let has_queued_writes = self.shared.inner.lock().pending.sync;
+        has_queued_writes
+            && !self.is_quick()
+            && self.spare.is_some()
+            && !self.would_exceed(|limit| limit.bytes_max.min(limit.share_bytes))
+    }
+
     /// Removes the segments that contain no entries after `upto`, or reuses one as the next segment.
-    fn free_segments(&mut self, upto: u64) -> Result<(), Halt> {
+    /// Stops early if `keeps` says so.
+    fn free_segments(&mut self, upto: u64, keeps: fn(&Self) -> bool) -> Result<(), Halt> {
         let files = self.shared.files.clone();
-        while !self.keeps_purged() && self.shared.inner.lock().index.removable(upto) > 0 {
+        while !keeps(self) && self.shared.inner.lock().index.removable(upto) > 0 {
             failpoint!("raftBeforeWALRelease");
             let oldest = self.shared.inner.lock().index.segments.pop_front();
             let oldest = oldest.expect("a removable segment is there");

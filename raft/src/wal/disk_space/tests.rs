@@ -66,6 +66,49 @@ fn a_segment_is_recycled_only_if_it_has_no_reader() {
     }
 }
 
+/// The segments that a purge of three leaves behind while a write is queued. One becomes the spare.
+fn left_by_a_purge(is_quick: bool, limit: fn(&mut Limit)) -> (TestLog, usize) {
+    let log = with_four_segments();
+    limit(&mut log.wal.inner().limit);
+    // Keeps the segments until the write is queued.
+    assert!(log.writer().make_spare().is_ok());
+    log.disk.state().free_bytes = Some(0);
+    log.wal.inner().is_low_on_space = true;
+    let share_bytes = std::mem::replace(&mut log.wal.inner().limit.share_bytes, u64::MAX);
+    purge(&log, 2);
+    log.wal.inner().limit.share_bytes = share_bytes;
+    log.disk.state().free_bytes = None;
+    log.append(1, 10);
+    let mut writer = log.writer();
+    assert_eq!(writer.removable(), 3);
+    writer.spare = None;
+    writer.set_quick(is_quick);
+    assert!(writer.retire().is_ok() && writer.spare.is_some());
+    let left = writer.removable();
+    drop(writer);
+    (log, left)
+}
+
+#[test]
+fn on_a_slow_disk_queued_writes_come_before_removals() {
+    let (log, left) = left_by_a_purge(false, |_| {});
+    assert_eq!(left, 2);
+    assert!(log.wal.turn());
+    assert_eq!(log.writer().removable(), 0);
+    assert_eq!(left_by_a_purge(true, |_| {}).1, 0);
+}
+
+#[test]
+fn removals_are_not_put_off_beyond_the_limits() {
+    let limits: [fn(&mut Limit); 2] = [
+        |limit| limit.bytes_max = 3 * SEGMENT_BYTES,
+        |limit| limit.share_bytes = 3 * SEGMENT_BYTES,
+    ];
+    for limit in limits {
+        assert_eq!(left_by_a_purge(false, limit).1, 1);
+    }
+}
+
 #[test]
 fn a_log_at_its_limit_holds_entries_back_until_a_purge() {
     let log = with_four_segments();
