@@ -92,7 +92,12 @@ fn each_closed_connection_admits_one_waiting_client() {
         let log = server.target.log_text();
         log.contains("new connections wait").then_some(())
     });
-    let before = server.metric("process_open_fds ");
+    // Not from `/metrics`: after a scrape, that listener's `accept` may take a freed descriptor.
+    let open = || {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", server.target.pid()));
+        descriptors.expect("the server runs").count()
+    };
+    let before = open();
     for _ in 0..CLOSED {
         let waiting = clients.iter().position(|it| it.peek(&mut [0]).is_err());
         let next = waiting.expect("some clients wait").saturating_sub(1);
@@ -101,7 +106,7 @@ fn each_closed_connection_admits_one_waiting_client() {
             clients[next].peek(&mut [0]).ok()
         });
     }
-    let after = server.metric("process_open_fds ");
+    let after = open();
     assert!(after < before + 8, "{before} descriptors became {after}");
 }
 
