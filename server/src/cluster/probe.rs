@@ -164,7 +164,8 @@ impl Prober {
 
     /// Returns the index of the last entry applied on this member, and each member's state digest
     /// at that index. A member is omitted if it doesn't answer in time or has no digest for that
-    /// index, because it is too far ahead or too far behind.
+    /// index, because it is too far ahead or too far behind. The leader also omits a member that
+    /// hasn't accepted its log up to that index.
     pub async fn digests(&self) -> Option<(u64, Vec<(u64, u32)>)> {
         let own = self.member.node.reads().digest_at(u64::MAX)?;
         let others = self.others().into_iter();
@@ -185,7 +186,11 @@ impl Prober {
     ) -> Option<u32> {
         loop {
             let state = self.ask(id, &mut client, Some(index)).await?.state?;
-            if state.index == index {
+            // After a rollback of the voters, a member may have applied another entry at this
+            // index. It isn't corrupt, and exits once it gets the leader's entries.
+            let follower = self.member.node.progress().members.remove(&id);
+            let has_same_log = follower.is_none_or(|it| it.matched_index > index);
+            if state.index == index && has_same_log {
                 return Some(state.digest);
             }
             tokio::time::sleep(DIGEST_RETRY_INTERVAL).await;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::etcdctl::run::etcdctl;
-use sternpost_conformance::failpoints::Failpoints;
+use sternpost_conformance::failpoints::{ARMED, Failpoints};
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
@@ -141,6 +141,28 @@ async fn a_diverged_leader_raises_the_alarm_and_steps_down() {
         cluster.leader().await.filter(|nth| *nth != leader)
     })
     .await;
+}
+
+/// Such a standby differs from the leader, but it has the only copy of the newer writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_is_ahead_of_a_reverted_leader_raises_no_alarm() {
+    let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().start();
+    let standby = cluster.add_standby().await;
+    let copy = cluster.copy_data(0);
+    put(&mut cluster.client(0), "kept").await.expect("a put");
+    wait::until_async("the standby has the write", DETECTION_TIMEOUT, || async {
+        (cluster.status(standby).await?.header?.revision == 2).then_some(())
+    })
+    .await;
+    cluster.restore_data(&copy);
+    // The standby answers the leader's probes until it gets the first entry.
+    let slow = "raftBeforeLeaderSend=sleep(\"3s\")";
+    cluster.set_environment(0, vec![(ARMED.to_owned(), slow.into())]);
+    cluster.spawn(0);
+    let (_, reason) = cluster.wait_end(standby);
+    assert!(reason.contains("writes that the leader lacks"), "{reason}");
+    let log = cluster.member(0).log_text();
+    assert!(!log.contains("data corruption"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
