@@ -140,10 +140,14 @@ impl ConsistencyChecker {
 
     /// Compares the digests of all members after a probe has found a difference.
     async fn compare_digests(&self) {
-        let Some(term) = self.reader.member.leadership.leading_term() else {
+        let leadership = &self.reader.member.leadership;
+        let Some(term) = leadership.leading_term() else {
             return;
         };
-        if let Some((index, found)) = self.prober.digests().await {
+        // Only a leader knows which members have its log.
+        if let Some((index, found)) = self.prober.digests().await
+            && leadership.leading_term() == Some(term)
+        {
             self.raise_alarms(&found, term, &format!("entry {index} of the log"))
                 .await;
         }

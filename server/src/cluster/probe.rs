@@ -185,11 +185,11 @@ impl Prober {
         index: u64,
     ) -> Option<u32> {
         loop {
-            let state = self.ask(id, &mut client, Some(index)).await?.state?;
             // After a rollback of the voters, a member may have applied another entry at this
             // index. It isn't corrupt, and exits once it gets the leader's entries.
             let follower = self.member.node.progress().members.remove(&id);
             let has_same_log = follower.is_none_or(|it| it.matched_index > index);
+            let state = self.ask(id, &mut client, Some(index)).await?.state?;
             if state.index == index && has_same_log {
                 return Some(state.digest);
             }
