@@ -460,6 +460,7 @@ impl Endpoint {
             snapshots: self.parts.snapshots.clone(),
             durable: self.parts.log.durable(),
             from: caller.from,
+            on_fork: fork::stopper(self.parts.clone()),
         })
     }
 

@@ -40,6 +40,15 @@ pub(super) fn admit(
     Err(PeerError::Refused(FORKED.into()))
 }
 
+/// Returns a function that stops this member, before a later snapshot can overwrite its writes.
+pub(super) fn stopper(parts: Arc<EndpointParts>) -> Box<dyn Fn() + Send + Sync> {
+    Box::new(move || {
+        if !parts.transport.is_mixed() {
+            parts.permit.stop(FORKED.into());
+        }
+    })
+}
+
 /// IDs are ordered by their terms first, and terms never fall within a log.
 fn fit_one_log(one: LogId, other: LogId) -> bool {
     one.cmp(&other) == one.index.cmp(&other.index)

@@ -115,6 +115,8 @@ pub(crate) struct Receiver {
     pub(crate) durable: Durable,
     /// The sending member.
     pub(crate) from: u64,
+    /// Called if the current leader's snapshot contradicts an entry that is committed here.
+    pub(crate) on_fork: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Receiver {
@@ -265,10 +267,13 @@ impl Receiver {
         }
         match committed {
             Some(committed) if announced.last <= committed => Ok(Some(vote)),
-            Some(committed) if announced.last.index <= committed.index => Err(format!(
-                "entry {} contradicts entry {committed}, which is committed here",
-                announced.last
-            )),
+            Some(committed) if announced.last.index <= committed.index => {
+                (self.on_fork)();
+                Err(format!(
+                    "entry {} contradicts entry {committed}, which is committed here",
+                    announced.last
+                ))
+            }
             _ => Ok(None),
         }
     }

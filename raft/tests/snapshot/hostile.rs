@@ -1,9 +1,10 @@
-//! Invalid snapshot transfers. The member must install none of them, and must continue to work.
+//! Invalid snapshot transfers. The member must install none of them, and must continue to work
+//! unless its leader has another history.
 
 use crate::nodes::{self, leading, put, runtime};
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
-use std::{fs, path::Path};
+use std::{fs, path::Path, sync::Arc};
 use sternpost_proto::internal::{
     self as pb, SnapshotChunk, SnapshotOffer, SnapshotUpload, snapshot_progress::Step,
     snapshot_upload::Part,
@@ -207,7 +208,7 @@ fn invalid_transfers_are_refused_and_the_member_keeps_working() {
 }
 
 #[test]
-fn an_outdated_snapshot_is_answered_with_the_current_vote() {
+fn an_outdated_snapshot_gets_the_current_vote_and_a_forked_one_stops_the_member() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
@@ -219,7 +220,12 @@ fn an_outdated_snapshot_is_answered_with_the_current_vote() {
         // Restart the member, so that its term is higher than the sender's.
         node.shutdown().await;
         drop(node);
-        let node = leading(small(nodes::options(&dir.path().join("own")))).await;
+        let faults = Arc::new(nodes::Faults::default());
+        let node = leading(NodeOptions {
+            observer: faults.clone(),
+            ..small(nodes::options(&dir.path().join("own")))
+        })
+        .await;
         assert!(node.term() > term);
         assert_eq!(outcome(&node, &stale).await.unwrap().term, node.term());
         let known = upload.corrupted(|upload| {
@@ -237,8 +243,12 @@ fn an_outdated_snapshot_is_answered_with_the_current_vote() {
                 index: 1,
             });
         });
+        assert!(faults.texts().is_empty());
         let error = outcome(&node, &contradiction).await.unwrap_err();
         assert!(error.contains("contradicts"), "{error}");
+        // A later snapshot would overwrite the writes that only this member has.
+        let fatal = faults.texts().concat();
+        assert!(fatal.contains("writes that the leader lacks"), "{fatal}");
         node.shutdown().await;
     });
 }
