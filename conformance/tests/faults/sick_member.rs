@@ -125,10 +125,12 @@ async fn leases_are_renewed_although_a_new_leader_can_not_load_them() {
     faults[SICK].arm(Fault::Read(libc::EIO), ".sst");
     let target_id = cluster.id(SICK).await;
     wait::until_async("the leases fail to load", LIMIT, || async {
-        let mut leader = cluster.client(cluster.leader().await?).maintenance;
-        let _ = leader
-            .move_leader(pb::MoveLeaderRequest { target_id })
-            .await;
+        // The member exits if a read of its own fails too, and then `leader` returns `None`.
+        if let Some(leader) = cluster.leader().await {
+            let mut leader = cluster.client(leader).maintenance;
+            let request = pb::MoveLeaderRequest { target_id };
+            let _ = leader.move_leader(request).await;
+        }
         let log = cluster.member(SICK).log_text();
         log.contains("cannot read stored data").then_some(())
     })
