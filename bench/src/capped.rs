@@ -87,7 +87,7 @@ pub async fn section(options: &Options) -> Section {
 /// Returns the p99 in milliseconds. The window opens once the load has created all keys.
 async fn measure(setup: Setup, caps: Caps, has_housekeeping: bool, options: &Options) -> f64 {
     let volumes = [caps; MEMBERS]
-        .map(|caps| Volume::create(caps).expect("this section needs root and cgroup v1"));
+        .map(|caps| Volume::create(caps).expect("this section needs root and cgroups"));
     let cluster = start(setup, &volumes);
     let leader = cluster.wait_leader().await;
     let connections = (0..CONNECTIONS).map(|_| cluster.client(leader)).collect();
@@ -131,6 +131,7 @@ fn start(setup: Setup, volumes: &[Volume]) -> Cluster {
             cluster.place_data(nth, &volume.path());
         }
         cluster.spawn(nth);
+        volume.cap(cluster.member(nth).pid()).expect("it runs");
     }
     cluster.wait_healthy_all();
     cluster

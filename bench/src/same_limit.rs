@@ -8,7 +8,7 @@ use crate::real_data::work::{Objects, Work};
 use crate::report::{Row, Section};
 use futures_util::FutureExt as _;
 use std::panic::AssertUnwindSafe;
-use sternpost_conformance::cgroup::Group;
+use sternpost_conformance::cgroup::{Group, Limit};
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::work::content::Kind as Values;
 
@@ -49,17 +49,10 @@ pub async fn section(options: &Options) -> Section {
 
 /// The cost of each kind of work, up to the first that fails.
 async fn measure(kind: Kind, keys: u64) -> Vec<Cost> {
-    let group = Group::create("memory", "memory.limit_in_bytes", LIMIT_MIB << 20);
-    let group = group.expect("this section needs root and cgroup v1");
-    let directory = group.path().display().to_string();
-    let enter = [
-        "sh",
-        "-ec",
-        r#"echo $$ >"$0/cgroup.procs"; exec "$@""#,
-        &directory,
-    ];
+    let group = Group::create(&[Limit::Memory(LIMIT_MIB << 20)]);
+    let group = group.expect("this section needs root and cgroups");
     let plan = Plan::new(kind).flag(load::QUOTA_FLAG);
-    let target = plan.under(&enter.map(str::to_owned)).start();
+    let target = plan.under(&group.launcher()).start();
     let objects = Objects::new(target.client().await, keys, Values::Json, VALUE_BYTES);
     let mut costs = Vec::new();
     for (works, what) in WORKS {

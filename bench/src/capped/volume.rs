@@ -1,12 +1,10 @@
 //! A volume whose writes the kernel caps, as a cloud provider does.
-//!
-//! The caps name only the volume's loop device. They are set in the root group of cgroup v1, because
-//! writeback and the journal run in kernel threads of that group.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
+use sternpost_conformance::cgroup::{Group, Limit};
 use sternpost_conformance::volume::power::Disk;
 
 /// AWS counts a larger write as several operations.
@@ -21,6 +19,7 @@ pub struct Caps {
 
 /// A mounted ext4 volume. Dropping it removes the caps, and then the volume.
 pub struct Volume {
+    group: Group,
     disk: Disk,
     /// The loop device as `major:minor`.
     device: String,
@@ -28,19 +27,33 @@ pub struct Volume {
 
 impl Volume {
     /// # Errors
-    /// Without root, loop devices or the `blkio` controller of cgroup v1.
+    /// Without root, loop devices or cgroups.
     pub fn create(caps: Caps) -> io::Result<Self> {
         let disk = Disk::create().map_err(io::Error::other)?;
         let number = fs::metadata(disk.mount_point())?.dev();
         let device = format!("{}:{}", libc::major(number), libc::minor(number));
-        let volume = Self { disk, device };
+        let group = Group::create(&[Limit::Writes {
+            device: device.clone(),
+            requests: caps.iops,
+            bytes: caps.mib << 20,
+        }])?;
+        let volume = Self {
+            group,
+            disk,
+            device,
+        };
         volume.bypass_page_cache()?;
-        volume.limit(caps, REQUEST_KIB_MAX)?;
+        volume.limit_requests(REQUEST_KIB_MAX)?;
         Ok(volume)
     }
 
     pub fn path(&self) -> PathBuf {
         self.disk.mount_point()
+    }
+
+    /// Makes the caps apply to a process.
+    pub fn cap(&self, pid: u32) -> io::Result<()> {
+        self.group.add(pid)
     }
 
     /// Otherwise each sync would also have to write back the cached pages of the image.
@@ -54,26 +67,18 @@ impl Volume {
         }
     }
 
-    /// A value of 0 removes that limit.
-    fn limit(&self, caps: Caps, request_kib: u64) -> io::Result<()> {
-        let device = &self.device;
-        for (unit, cap) in [("iops", caps.iops), ("bps", caps.mib << 20)] {
-            let file = format!("/sys/fs/cgroup/blkio/blkio.throttle.write_{unit}_device");
-            fs::write(file, format!("{device} {cap}"))?;
-        }
-        let file = format!("/sys/dev/block/{device}/queue/max_sectors_kb");
-        fs::write(file, request_kib.to_string())
+    /// A value of 0 restores the default.
+    fn limit_requests(&self, kib: u64) -> io::Result<()> {
+        let file = format!("/sys/dev/block/{}/queue/max_sectors_kb", self.device);
+        fs::write(file, kib.to_string())
     }
 }
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // The kernel would keep the limits for the next user of the loop device.
-        if let Err(error) = self.limit(Caps { iops: 0, mib: 0 }, 0) {
-            eprintln!(
-                "cannot remove the limits of device {}: {error}",
-                self.device
-            );
+        // The kernel would keep the limit for the next user of the loop device.
+        if let Err(error) = self.limit_requests(0) {
+            eprintln!("cannot reset device {}: {error}", self.device);
         }
     }
 }

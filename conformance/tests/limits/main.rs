@@ -1,5 +1,6 @@
 //! The server's use of CPU, memory, disk and descriptors stays bounded, whatever clients do.
 
+mod cgroups;
 mod descriptors;
 mod http2;
 mod instructions;

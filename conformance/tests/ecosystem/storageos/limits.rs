@@ -3,10 +3,10 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
-use sternpost_conformance::binaries;
-use sternpost_conformance::cgroup::Group;
+use std::path::{Path, PathBuf};
+use sternpost_conformance::cgroup::{Group, Limit};
 use sternpost_conformance::cluster::Cluster;
+use sternpost_conformance::{binaries, skip};
 use tempfile::TempDir;
 
 pub const MEMORY_BYTES: u64 = 500 << 20;
@@ -15,8 +15,7 @@ const CPU_MICROS: u64 = 50_000;
 
 /// Enters the groups before the server starts, because the server reads its limit only then.
 const LAUNCHER: &str = r#"#!/bin/sh -e
-echo $$ >"$MEMORY_GROUP/cgroup.procs"
-echo $$ >"$CPU_GROUP/cgroup.procs"
+for group in $CGROUPS; do echo $$ >"$group/cgroup.procs"; done
 exec "$SERVER" "$@"
 "#;
 
@@ -33,7 +32,9 @@ impl Limits {
     /// memory limit.
     pub fn apply(&mut self, cluster: &mut Cluster) {
         if let Err(error) = self.enforce(cluster) {
-            println!("no cgroups, so the kernel enforces no limits: {error}");
+            skip(&format!(
+                "no cgroups, so the kernel enforces no limits: {error}"
+            ));
             let bytes = PathBuf::from(MEMORY_BYTES.to_string());
             let limit = ("ETCD_STERNPOST_MEMORY_LIMIT".to_owned(), bytes);
             for nth in 0..cluster.size() {
@@ -44,13 +45,14 @@ impl Limits {
 
     fn enforce(&mut self, cluster: &mut Cluster) -> io::Result<()> {
         for nth in 0..cluster.size() {
-            let memory = self.create("memory", "memory.limit_in_bytes", MEMORY_BYTES)?;
-            let cpu = self.create("cpu", "cpu.cfs_quota_us", CPU_MICROS)?;
+            let group = Group::create(&[Limit::Memory(MEMORY_BYTES), Limit::Cpu(CPU_MICROS)])?;
+            let directories: Vec<_> = group.directories().map(Path::as_os_str).collect();
+            let directories = directories.join(" ".as_ref());
             let variables = vec![
-                ("MEMORY_GROUP".to_owned(), memory),
-                ("CPU_GROUP".to_owned(), cpu),
+                ("CGROUPS".to_owned(), directories.into()),
                 ("SERVER".to_owned(), binaries::sternpost()),
             ];
+            self.groups.push(group);
             cluster.set_environment(nth, variables);
         }
         let dir = self.launcher.insert(tempfile::tempdir()?);
@@ -59,12 +61,5 @@ impl Limits {
         fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755))?;
         cluster.set_program(launcher);
         Ok(())
-    }
-
-    fn create(&mut self, controller: &str, file: &str, limit: u64) -> io::Result<PathBuf> {
-        let group = Group::create(controller, file, limit)?;
-        let path = group.path().to_owned();
-        self.groups.push(group);
-        Ok(path)
     }
 }

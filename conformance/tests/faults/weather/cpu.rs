@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::Path;
-use sternpost_conformance::cgroup::Group;
+use sternpost_conformance::cgroup::{Group, Limit};
 use sternpost_conformance::process::Process;
 use sternpost_conformance::skip;
 
@@ -12,7 +12,7 @@ const MEMBER_MICROS: u64 = 20_000;
 const HOST_MICROS: u64 = 40_000;
 const NEIGHBOURS: usize = 2;
 /// With the default weight of one thread, a group wouldn't get its quota on a busy machine.
-const SHARES: u64 = 16 * 1024;
+const THREADS: u64 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Cpu {
@@ -40,7 +40,7 @@ impl CpuLimits {
 
         match quotas
             .into_iter()
-            .map(create_group)
+            .map(|micros| Group::create(&[Limit::Cpu(micros), Limit::CpuWeight(THREADS)]))
             .collect::<io::Result<_>>()
         {
             Ok(groups) => Self {
@@ -57,14 +57,14 @@ impl CpuLimits {
 
     /// The words before a member's command. Servers read their limits only when they start.
     pub fn launcher(&self, nth: usize) -> Vec<String> {
-        let (group, pin) = match self.cpu {
-            Cpu::Free => return Vec::new(),
-            Cpu::Quota => (&self.groups[nth], String::new()),
-            Cpu::BusyNeighbours => (&self.groups[0], format!("taskset -c {}", first_core())),
-        };
-        let script = format!(r#"echo $$ >"$0/cgroup.procs" && exec {pin} "$@""#);
-        let group = group.path().display().to_string();
-        vec!["sh".to_owned(), "-c".to_owned(), script, group]
+        match self.cpu {
+            Cpu::Free => Vec::new(),
+            Cpu::Quota => self.groups[nth].launcher(),
+            Cpu::BusyNeighbours => {
+                let pin = ["taskset".to_owned(), "-c".to_owned(), first_core()];
+                [self.groups[0].launcher(), pin.into()].concat()
+            }
+        }
     }
 
     /// Starts the busy neighbours, if the cluster has any.
@@ -77,12 +77,6 @@ impl CpuLimits {
             self.neighbours.resize_with(NEIGHBOURS, start);
         }
     }
-}
-
-fn create_group(quota_micros: u64) -> io::Result<Group> {
-    let group = Group::create("cpu", "cpu.cfs_quota_us", quota_micros)?;
-    std::fs::write(group.path().join("cpu.shares"), SHARES.to_string())?;
-    Ok(group)
 }
 
 /// The number of the first core that this process may use.

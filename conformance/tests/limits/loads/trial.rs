@@ -5,8 +5,8 @@ use super::draw::Case;
 use super::load::Load;
 use futures_util::future::try_join_all;
 use std::time::{Duration, Instant};
-use std::{fmt, fs, io, thread};
-use sternpost_conformance::cgroup::Group;
+use std::{fmt, thread};
+use sternpost_conformance::cgroup::{Group, Limit};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::Sampler;
 use sternpost_conformance::volume::syncs::SlowSyncs;
@@ -45,20 +45,15 @@ pub fn has_slow_disks() -> bool {
     disk.map_err(|why| skip(&format!("seccomp: {why}"))).is_ok()
 }
 
-/// In a cgroup, the server has to find its limit. Without cgroup v1, it is told the limit, and counts
+/// In a cgroup, the server has to find its limit. Without cgroups, it is told the limit, and counts
 /// as killed if its private memory exceeds that.
 pub fn run(kind: Kind, case: &Case) -> Outcome {
     process::raise_descriptors();
-    let group = container(case.limit_mib);
+    let group = Group::create(&[Limit::Memory((case.limit_mib as u64) << 20)]);
     let launcher = match &group {
-        Ok(group) => {
-            let script = r#"echo $$ >"$0/cgroup.procs" && exec "$@""#;
-            ["sh", "-c", script, &group.path().display().to_string()]
-                .map(str::to_owned)
-                .to_vec()
-        }
+        Ok(group) => group.launcher(),
         Err(why) => {
-            println!("no cgroup, so the memory is only sampled: {why}");
+            skip(&format!("no cgroup, so the memory is only sampled: {why}"));
             vec![
                 "env".to_owned(),
                 format!("ETCD_STERNPOST_MEMORY_LIMIT={}MiB", case.limit_mib),
@@ -71,7 +66,7 @@ pub fn run(kind: Kind, case: &Case) -> Outcome {
     let peak_mib = memory.take_peak_mib();
     let is_killed = group
         .as_ref()
-        .map_or(peak_mib > case.limit_mib as f64, has_killed);
+        .map_or(peak_mib > case.limit_mib as f64, Group::has_killed);
     let has_died = is_killed || target.has_ended();
     Outcome {
         result: if has_died {
@@ -121,16 +116,4 @@ pub fn serve(endpoint: &str, loads: &[Load]) -> Result<(), String> {
             () = sleep(LOAD_LIMIT) => Err("the loads timed out".to_owned()),
         }
     })
-}
-
-fn container(limit_mib: usize) -> io::Result<Group> {
-    let group = Group::create("memory", "memory.limit_in_bytes", (limit_mib as u64) << 20)?;
-    fs::write(group.path().join("memory.swappiness"), "0")?;
-    Ok(group)
-}
-
-/// Clients can notice a kill before the process has ended.
-fn has_killed(group: &Group) -> bool {
-    let counters = fs::read_to_string(group.path().join("memory.oom_control"));
-    !counters.expect("the group exists").contains("oom_kill 0")
 }
