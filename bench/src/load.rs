@@ -1,10 +1,8 @@
 //! Loads a store with puts from many concurrent clients.
 
-use crate::stats::Latencies;
+use crate::requests::put;
 use futures_util::{StreamExt as _, stream};
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::target::Target;
@@ -16,69 +14,25 @@ use tokio::task::JoinSet;
 /// The largest quota that etcd recommends, and a common one.
 pub const QUOTA_FLAG: &str = "--quota-backend-bytes=8589934592";
 /// Enough concurrent clients to load a store quickly.
-pub const CLIENTS: usize = 500;
-/// Connections that the clients share.
-const CONNECTIONS: usize = 50;
+const CLIENTS: usize = 500;
 /// The number of puts in each transaction of [`in_transactions`], and of concurrent transactions.
 const TXN_PUTS: u64 = 50;
 const TXNS_AT_ONCE: usize = 8;
 
-/// A series of puts.
-#[derive(Clone, Copy, Debug)]
-pub struct Load {
-    /// Generates the keys and values of the puts.
-    pub content: Content,
-    /// The sequence number of the first put. Puts are numbered consecutively.
-    pub first: u64,
-    /// How many puts.
-    pub puts: u64,
-    /// The number of distinct keys. The puts cycle through the keys in order. Equal to `puts` if
-    /// each key is written once.
-    pub keys: u64,
-    /// Concurrent clients, each with one put at a time.
-    pub clients: usize,
-}
-
-/// Measurements of a load.
-#[derive(Clone, Debug)]
-pub struct LoadResult {
-    /// Puts per second.
-    pub per_sec: f64,
-    /// Server CPU per put, in microseconds.
-    pub cpu_us: f64,
-    /// Time from the request to the response of each put.
-    pub latencies: Latencies,
-    /// The longest period in which no client received a response.
-    pub gap_ms: f64,
-    /// Accepted puts. Fewer than requested only if the database was full.
-    pub accepted: u64,
-}
-
-/// State of a load that its clients share.
-struct SharedProgress {
-    load: Load,
-    start: Instant,
-    next: AtomicU64,
-    accepted: AtomicU64,
-    last_answer_micros: AtomicU64,
-    gap_micros: AtomicU64,
-}
-
-/// Puts each of these keys once.
+/// Puts each of these keys once, in a revision of its own.
 ///
 /// # Panics
 /// When a put fails.
-pub async fn fill(target: &Target, content: Content, keys: Range<u64>) -> LoadResult {
-    let load = Load {
-        content,
-        first: keys.start,
-        puts: keys.end - keys.start,
-        keys: keys.end,
-        clients: CLIENTS,
-    };
-    let loaded = run(target, load).await;
-    assert_eq!(loaded.accepted, load.puts, "the quota is large enough");
-    loaded
+pub async fn fill(target: &Target, content: Content, keys: Range<u64>) {
+    let client = target.client().await;
+    let puts = stream::iter(keys).for_each_concurrent(CLIENTS, |number| {
+        let (mut kv, put) = (
+            client.kv.clone(),
+            put(content.key(number), content.value(number)),
+        );
+        async move { drop(kv.put(put).await.expect("the quota is large enough")) }
+    });
+    puts.await;
 }
 
 /// Sends the puts that `make` builds from the numbers below `count`. This is the quickest way to
@@ -126,87 +80,6 @@ pub async fn prepare(target: &Target, content: Content, keys: u64, puts: u64) {
     in_transactions(&target.client().await, puts, make).await;
 }
 
-/// Sends all puts, roughly in the order of their numbers.
-///
-/// # Panics
-/// When a put fails for a reason other than an exceeded quota.
-pub async fn run(target: &Target, load: Load) -> LoadResult {
-    let mut connections = Vec::new();
-    for _ in 0..CONNECTIONS.min(load.clients) {
-        connections.push(target.client().await);
-    }
-    let cpu = usage::cpu_secs(target.pid());
-    let shared = Arc::new(SharedProgress {
-        load,
-        start: Instant::now(),
-        next: AtomicU64::new(load.first),
-        accepted: AtomicU64::new(0),
-        last_answer_micros: AtomicU64::new(0),
-        gap_micros: AtomicU64::new(0),
-    });
-    let workers: Vec<_> = (0..load.clients)
-        .map(|number| {
-            let client = connections[number % connections.len()].clone();
-            tokio::spawn(work(client, Arc::clone(&shared)))
-        })
-        .collect();
-    let mut latencies = Latencies::default();
-    for worker in workers {
-        latencies.merge(&worker.await.expect("no put fails"));
-    }
-    let secs = shared.start.elapsed().as_secs_f64();
-    let accepted = shared.accepted.load(Ordering::Relaxed);
-    #[allow(clippy::cast_precision_loss)]
-    let (puts, gap) = (
-        accepted as f64,
-        shared.gap_micros.load(Ordering::Relaxed) as f64,
-    );
-    LoadResult {
-        per_sec: puts / secs,
-        cpu_us: (usage::cpu_secs(target.pid()) - cpu) * 1e6 / puts,
-        latencies,
-        gap_ms: gap / 1e3,
-        accepted,
-    }
-}
-
-async fn work(mut client: Client, shared: Arc<SharedProgress>) -> Latencies {
-    let load = shared.load;
-    let mut latencies = Latencies::default();
-    loop {
-        let number = shared.next.fetch_add(1, Ordering::Relaxed);
-        if number >= load.first + load.puts {
-            return latencies;
-        }
-        let request = pb::PutRequest {
-            key: load.content.key(number % load.keys).into(),
-            value: load.content.value(number).into(),
-            ..Default::default()
-        };
-        let sent = Instant::now();
-        match client.kv.put(request).await {
-            Ok(_) => {}
-            Err(status) if status.message().contains("database space exceeded") => {
-                // The other clients stop at their next rejected put.
-                return latencies;
-            }
-            Err(status) => panic!("put {number}: {status}"),
-        }
-        latencies.push(sent.elapsed());
-        shared.accepted.fetch_add(1, Ordering::Relaxed);
-        shared.answered();
-    }
-}
-
-impl SharedProgress {
-    fn answered(&self) {
-        let now = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
-        let last = self.last_answer_micros.swap(now, Ordering::Relaxed);
-        self.gap_micros
-            .fetch_max(now.saturating_sub(last), Ordering::Relaxed);
-    }
-}
-
 /// Makes the calls `0..count`, with `clients` of them in flight.
 pub async fn each<F: Future<Output = ()>>(
     count: usize,
@@ -238,17 +111,6 @@ pub async fn settle(target: &Target) {
         quiet = if is_idle { quiet + 1 } else { 0 };
         last = now;
     }
-}
-
-/// The database size that the server reports, in MiB.
-///
-/// # Panics
-/// When the server does not respond.
-pub async fn db_size_mib(client: &mut Client) -> f64 {
-    let status = client.maintenance.status(pb::StatusRequest {}).await;
-    #[allow(clippy::cast_precision_loss)]
-    let bytes = status.expect("status is answered").into_inner().db_size as f64;
-    bytes / f64::from(1 << 20)
 }
 
 /// The server's current revision.

@@ -19,8 +19,6 @@ mod capped;
 mod catch_up;
 mod chart;
 mod cluster;
-mod connection_load;
-mod console;
 mod cost;
 mod failover;
 mod floods;
@@ -29,29 +27,20 @@ mod housekeeping;
 mod large_cluster;
 mod large_store;
 mod large_values;
-mod lease_expiry;
 mod load;
 mod machine;
-mod many_watches;
-mod mixed;
 mod noisy_neighbours;
 mod null_server;
-mod object_writes;
 mod open_loop;
 mod options;
-mod quota;
 mod real_data;
 mod report;
 mod requests;
 mod restore;
 mod same_limit;
-mod short_ranges;
-mod slow_watcher;
 mod small_defragment;
 mod snapshot;
 mod stats;
-mod store;
-mod watch_progress;
 mod workloads;
 
 use budget::Check;
@@ -106,19 +95,12 @@ fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("failover", || failover::section(options));
     run.asynchronous("capped", || capped::section(options));
     run.asynchronous("hot-keys", || hot_keys::section(options));
-    run.asynchronous("watch-progress", || watch_progress::section(options));
     run.asynchronous("same-limit", || same_limit::section(options));
     for set in &real_data::DATA_SETS {
         run.asynchronous(set.name, || set.section(options));
     }
-    run.asynchronous("lease-expiry", || lease_expiry::section(options));
     run.section("lines", || benchmark_tool::section(options));
-    run.asynchronous("objects", || object_writes::section(options));
     run.asynchronous("api-server", || api_server::section(options));
-    for store in &store::STORES {
-        run.asynchronous(store.name, || store.section(options));
-    }
-    run.asynchronous("quota", || quota::section(options));
     run.some("housekeeping", || housekeeping::section(options));
     run.asynchronous("defragment-small", || small_defragment::section(options));
     for size in &large_values::SIZES {
@@ -126,19 +108,11 @@ fn measure(run: &mut Run<'_>, options: &Options) {
             run.some(size.name, || async { Some(size.section(options).await) });
         }
     }
-    run.asynchronous("small-lists", || short_ranges::section(options));
     run.asynchronous("neighbours", || noisy_neighbours::section(options));
-    run.asynchronous("logins", || connection_load::logins(options));
-    run.asynchronous("handshakes", || connection_load::handshakes(options));
-    run.asynchronous("strangers", || connection_load::idle_and_malformed(options));
-    run.asynchronous("slow-watcher", || slow_watcher::section(options));
-    run.asynchronous("many-watches", || many_watches::section(options));
     run.asynchronous("snapshot", || snapshot::section(options));
-    run.asynchronous("mixed", || mixed::section(options));
     run.asynchronous("catch-up", || catch_up::section(options));
     run.asynchronous("archive", || archive::section(options));
     run.asynchronous("restore", || restore::section(options));
-    run.asynchronous("console", || console::section(options));
     for size in large_cluster::SIZES {
         run.asynchronous(size.name, || large_cluster::section(size, options));
     }

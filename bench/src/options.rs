@@ -1,6 +1,6 @@
 //! The command line of the benchmark.
 
-use crate::report::TABLE;
+use crate::report::{ON_REQUEST, TABLE};
 use std::path::PathBuf;
 
 /// The options of a run. The performance limits are meant for the default sizes.
@@ -36,8 +36,9 @@ impl Options {
     /// # Errors
     /// Returns a message if an option is unknown, or if its value is missing or invalid.
     pub fn read(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
+        let usual = TABLE.iter().filter(|name| !ON_REQUEST.contains(name));
         let mut options = Self {
-            only: TABLE.iter().map(ToString::to_string).collect(),
+            only: usual.map(ToString::to_string).collect(),
             rounds: None,
             runs: None,
             keys: None,

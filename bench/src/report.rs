@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// The sections in the table of the page. A run without `--only` measures these.
+/// The sections in the table of the page.
 pub const TABLE: &[&str] = &[
     "cluster",
     "failover",
@@ -20,7 +20,18 @@ pub const TABLE: &[&str] = &[
     "neighbours",
     "catch-up",
     "medium-cluster",
+    "defragment-small",
+    "values-1k",
+    "values-100k",
+    "values-1m",
+    "snapshot",
+    "archive",
+    "restore",
+    "large-store",
+    "large-backup",
 ];
+/// The sections of the table that run only if `--only` names them, because they need up to 40 GB.
+pub const ON_REQUEST: &[&str] = &["large-store", "large-backup"];
 /// The marks around the table.
 const BEGIN: &str = "<!-- main: begin -->";
 const END: &str = "<!-- main: end -->";

@@ -1,7 +1,7 @@
 //! The requests that several sections send.
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use sternpost_conformance::client::Client;
 use sternpost_proto::etcdserverpb::{
     self as pb,
@@ -10,7 +10,6 @@ use sternpost_proto::etcdserverpb::{
     response_op::Response,
     watch_request::RequestUnion,
 };
-use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 /// A put without a lease.
@@ -78,34 +77,25 @@ pub async fn update(
 
 /// An open watch stream.
 pub struct WatchStream {
-    requests: mpsc::UnboundedSender<RequestUnion>,
     responses: Streaming<pb::WatchResponse>,
 }
 
 impl WatchStream {
     /// Opens a stream with a first watch.
     pub async fn open(client: &Client, keys: pb::RangeRequest) -> Self {
-        let (requests, mut sent) = mpsc::unbounded_channel();
-        requests.send(create(keys)).expect("the channel is open");
-        let sent = stream::poll_fn(move |cx| {
-            let wrap = |request| pb::WatchRequest {
-                request_union: Some(request),
-            };
-            sent.poll_recv(cx).map(|request| request.map(wrap))
+        let create = RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: keys.key,
+            range_end: keys.range_end,
+            start_revision: keys.revision,
+            ..Default::default()
         });
+        let request_union = Some(create);
+        let sent = stream::iter([pb::WatchRequest { request_union }]).chain(stream::pending());
         let responses = client.watch.clone().watch(sent).await;
         let responses = responses.expect("the stream opens").into_inner();
-        let mut stream = Self {
-            requests,
-            responses,
-        };
+        let mut stream = Self { responses };
         assert!(stream.next().await.created);
         stream
-    }
-
-    /// Sends a request.
-    pub fn send(&self, request: RequestUnion) {
-        self.requests.send(request).expect("the stream is open");
     }
 
     /// Waits for the next response.
@@ -113,14 +103,4 @@ impl WatchStream {
         let response = self.responses.message().await;
         response.expect("the stream works").expect("it is open")
     }
-}
-
-/// Creates a watch on the keys of a range, from its revision on.
-pub fn create(keys: pb::RangeRequest) -> RequestUnion {
-    RequestUnion::CreateRequest(pb::WatchCreateRequest {
-        key: keys.key,
-        range_end: keys.range_end,
-        start_revision: keys.revision,
-        ..Default::default()
-    })
 }

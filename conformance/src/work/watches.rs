@@ -27,17 +27,6 @@ pub enum Spread {
     OneConnection,
 }
 
-impl Spread {
-    /// The name in reports.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::OneStream => "one stream",
-            Self::OneConnection => "a stream each, one connection",
-        }
-    }
-}
-
 /// A stream, with the sender that keeps it open.
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
