@@ -2,28 +2,21 @@
 //! acknowledged keys survive.
 
 use super::stateful_set::{LIMIT, StatefulSet};
+use crate::cluster::steady::SteadyLoad;
 use crate::{client::Client, tls::credentials::Credentials, wait};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
-use tokio::{
-    runtime::Runtime,
-    time::{sleep, timeout},
-};
+use tokio::runtime::Runtime;
 
-/// The pause after each put.
-const PAUSE: Duration = Duration::from_millis(100);
-const PUT_LIMIT: Duration = Duration::from_secs(3);
-
-/// Maps the key of each acknowledged put to the header of its response.
-type Acks = BTreeMap<String, pb::ResponseHeader>;
+/// The interval between two puts to each address.
+const PUT_EVERY: Duration = Duration::from_millis(100);
 
 /// A running load of puts, and the record of which puts were acknowledged. Dropping it ends the
 /// load.
 pub struct Ledger {
+    load: SteadyLoad,
     runtime: Runtime,
-    acks: Arc<Mutex<Acks>>,
 }
 
 impl Ledger {
@@ -35,16 +28,16 @@ impl Ledger {
             .enable_all()
             .build()
             .expect("a runtime starts");
-        let acks = Arc::<Mutex<Acks>>::default();
+        let (mut load, _inside) = (SteadyLoad::new("ledger", 0), runtime.enter());
         for address in set.addresses() {
-            runtime.spawn(write(address, acks.clone()));
+            load.add(client(&address), PUT_EVERY);
         }
-        Self { runtime, acks }
+        Self { load, runtime }
     }
 
     /// The number of acknowledged puts.
     pub fn count(&self) -> usize {
-        self.acks.lock().expect("no holder panics").len()
+        self.load.acked()
     }
 
     /// Waits for the rollout and for more writes. Then checks that the pods are the voters of one
@@ -54,7 +47,7 @@ impl Ledger {
         set.roll_out();
         let before = self.count();
         set.until("writes succeed", |_| self.count() > before + 5);
-        let acks = self.acks.lock().expect("no holder panics").clone();
+        let acks = self.load.acks();
         let (mut ids, mut members) = (BTreeSet::new(), Vec::new());
         for ordinal in 0..set.replicas() {
             let address = set.address(ordinal);
@@ -102,23 +95,4 @@ async fn read(address: &str) -> Option<(pb::RangeResponse, pb::MemberListRespons
         .cluster
         .member_list(pb::MemberListRequest { linearizable: true });
     Some((range.into_inner(), list.await.ok()?.into_inner()))
-}
-
-async fn write(address: String, acks: Arc<Mutex<Acks>>) {
-    let mut client = client(&address);
-    for number in 0..u16::MAX {
-        let key = format!("{address}/{number}");
-        let put = pb::PutRequest {
-            key: key.clone().into(),
-            ..Default::default()
-        };
-        if let Ok(Ok(response)) = timeout(PUT_LIMIT, client.kv.put(put)).await {
-            let header = response
-                .into_inner()
-                .header
-                .expect("responses have a header");
-            acks.lock().expect("no holder panics").insert(key, header);
-        }
-        sleep(PAUSE).await;
-    }
 }
