@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs `cargo nextest run` on the workspace with the given arguments. Then lists the tests that
-# skipped something because this machine lacks it, which nextest shows as passed, and prints counts.
+# skipped something or repeated an attempt, which nextest shows as passed, and prints counts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,11 +19,10 @@ if [[ -z ${TMPDIR:-} && $(stat --file-system --format=%T /tmp) == tmpfs ]]; then
 fi
 # A login shell allows only 1024 open files.
 ulimit -Sn hard
-STERNPOST_SKIP_LIST=$(mktemp)
-export STERNPOST_SKIP_LIST
-trap 'rm -f "$STERNPOST_SKIP_LIST"' EXIT
-report=target/nextest/${NEXTEST_PROFILE:-default}/junit.xml
-rm -f "$report"
+results=$PWD/target/nextest/${NEXTEST_PROFILE:-default}
+report=$results/junit.xml
+export STERNPOST_NOTES=$results/notes.txt
+mkdir -p "$results" && rm -f "$report" && : >"$STERNPOST_NOTES"
 
 code=0
 # The packages and features of `make build`. Others would compile the crates again.
@@ -31,8 +30,10 @@ cargo nextest run --locked --workspace --features sternpost-server/testing "$@" 
 [ -f "$report" ] || { echo "No test has run." >&2; exit 1; }
 
 count() { sed -n "s/^<testsuites.* $1=\"\([0-9]*\)\".*/\1/p" "$report"; }
-sort -u "$STERNPOST_SKIP_LIST"
-skipped=$(cut -d ' ' -f 2 "$STERNPOST_SKIP_LIST" | sort -u | wc -l)
+notes() { sed -n "/^$1 /p" "$STERNPOST_NOTES"; }
+notes SKIPPED | sort -u
+notes REPEATED
+skipped=$(notes SKIPPED | cut -d ' ' -f 2 | sort -u | wc -l)
 failed=$(($(count failures) + $(count errors)))
-echo "tests: $SECONDS s, $(($(count tests) - failed - skipped)) passed, $failed failed, $skipped skipped"
+echo "tests: $SECONDS s, $(($(count tests) - failed - skipped)) passed, $failed failed, $skipped skipped, $(notes REPEATED | wc -l) repeats"
 exit $code

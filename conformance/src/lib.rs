@@ -11,12 +11,13 @@
 //! let health = target.get("/health");            // plain HTTP
 //! ```
 //!
-//! A test states its quick and its full size with [`size`], and its seeds with [`seeds`].
+//! A test states its quick and its full size with [`size`], and its [`seeds`] or [`rounds`].
 //!
 //! Servers and clients:
 //!
 //! * [`target`]: a single server under test (Sternpost, the reference etcd or a given endpoint);
 //! * [`cluster`]: several members of either implementation;
+//! * [`plan`]: the settings that both are started with;
 //! * [`client`] and [`http`]: gRPC and HTTP clients;
 //! * [`command`]: command line tools;
 //! * [`http2`]: a raw HTTP/2 client that can violate the protocol;
@@ -78,6 +79,7 @@ pub mod methods;
 pub mod metrics;
 pub mod object_store;
 pub mod ordered_watch;
+pub mod plan;
 pub mod replacement;
 pub mod robustness;
 pub mod snapshots;
@@ -87,6 +89,6 @@ pub mod wire;
 pub mod work;
 
 pub use sternpost_harness::{
-    binaries, cgroup, http, modes, network, port, preload, process, skip, tls, usage, volume, wait,
+    binaries, cgroup, http, modes, network, port, preload, process, tls, usage, volume, wait,
 };
-pub use sternpost_size::{given_seeds, repeat_with, seed, seeds, size};
+pub use sternpost_size::{Seeds, repeat, repeat_with, rounds, seed, seeds, size, skip};

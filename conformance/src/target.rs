@@ -31,14 +31,11 @@ use tempfile::TempDir;
 const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// The settings to start a server with.
-pub struct Plan {
-    kind: Kind,
-    program: Option<PathBuf>,
+pub type Plan = crate::plan::Plan<Single>;
+
+/// The settings that only a single server has.
+pub struct Single {
     wrapper: Vec<String>,
-    flags: Vec<String>,
-    environment: Vec<(String, PathBuf)>,
-    test_env: Environment,
-    security: Option<Security>,
     data_dir: Option<PathBuf>,
     socket: Option<PathBuf>,
     start_limit: Duration,
@@ -48,38 +45,19 @@ impl Plan {
     /// A single member with default flags, free loopback ports and a new data directory.
     #[must_use]
     pub fn new(kind: Kind) -> Self {
-        Self {
-            kind,
-            program: None,
+        let shape = Single {
             wrapper: Vec::new(),
-            flags: Vec::new(),
-            environment: Vec::new(),
-            test_env: Environment::default(),
-            security: None,
             data_dir: None,
             socket: None,
             start_limit: START_LIMIT,
-        }
+        };
+        Self::of(kind, shape)
     }
 
     /// Changes the time limit for each start, for a very large store.
     #[must_use]
     pub fn start_limit(mut self, limit: Duration) -> Self {
-        self.start_limit = limit;
-        self
-    }
-
-    /// Adds a command line flag.
-    #[must_use]
-    pub fn flag(mut self, flag: &str) -> Self {
-        self.flags.push(flag.to_owned());
-        self
-    }
-
-    /// Runs another build of the server.
-    #[must_use]
-    pub fn program(mut self, program: PathBuf) -> Self {
-        self.program = Some(program);
+        self.shape.start_limit = limit;
         self
     }
 
@@ -87,50 +65,21 @@ impl Plan {
     /// path.
     #[must_use]
     pub fn under(mut self, words: &[String]) -> Self {
-        self.wrapper = words.to_vec();
-        self
-    }
-
-    /// Turns fsync off, by a flag that both servers have. Meant for tests that compare responses
-    /// and don't crash the server.
-    #[must_use]
-    pub fn without_fsync(self) -> Self {
-        self.flag("--unsafe-no-fsync=true")
-    }
-
-    /// Sets environment variables for every start.
-    #[must_use]
-    pub fn environment(mut self, variables: Vec<(String, PathBuf)>) -> Self {
-        self.environment = variables;
-        self
-    }
-
-    /// Runs the server under the operating conditions that `test_env` describes, together with any
-    /// background clients that those conditions include.
-    #[must_use]
-    pub fn inside(mut self, test_env: &Environment) -> Self {
-        self.test_env = test_env.clone();
-        self
-    }
-
-    /// Uses these TLS and authentication settings instead of those of the test environment.
-    #[must_use]
-    pub fn secured(mut self, security: &Security) -> Self {
-        self.security = Some(security.without_token());
+        self.shape.wrapper = words.to_vec();
         self
     }
 
     /// Uses this data directory. The log file stays in the target's own temporary directory.
     #[must_use]
     pub fn data_dir(mut self, dir: &Path) -> Self {
-        self.data_dir = Some(dir.to_owned());
+        self.shape.data_dir = Some(dir.to_owned());
         self
     }
 
     /// Makes the server listen for clients on a Unix domain socket, too.
     #[must_use]
     pub fn socket(mut self, path: &Path) -> Self {
-        self.socket = Some(path.to_owned());
+        self.shape.socket = Some(path.to_owned());
         self
     }
 
@@ -159,13 +108,16 @@ impl Plan {
             .prefix("conformance-")
             .tempdir()
             .expect("the temporary directory is writable");
-        let test_env = match self.data_dir {
+        let test_env = match self.shape.data_dir {
             // A caller that chooses the data directory expects the raft log in that directory, so
             // the log is not moved to a separate volume.
             Some(_) => self.test_env.without(Condition::LogVolume),
             None => self.test_env,
         };
-        let data_dir = self.data_dir.unwrap_or_else(|| dir.path().join("data"));
+        let data_dir = self
+            .shape
+            .data_dir
+            .unwrap_or_else(|| dir.path().join("data"));
         let volume = LogVolume::mount(&test_env, dir.path(), self.kind, &self.flags);
         let security = self.security;
         let security = security.unwrap_or_else(|| Security::of(&test_env, []));
@@ -182,15 +134,15 @@ impl Plan {
             _backups: backups,
             kind: self.kind,
             program: self.program.unwrap_or_else(|| self.kind.program()),
-            wrapper: self.wrapper,
+            wrapper: self.shape.wrapper,
             flags,
             environment,
             test_env,
             security,
             dir,
             data_dir,
-            socket: self.socket,
-            start_limit: self.start_limit,
+            socket: self.shape.socket,
+            start_limit: self.shape.start_limit,
             client_port,
             peer_port,
         };

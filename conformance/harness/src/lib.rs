@@ -13,7 +13,7 @@
 //!   lossy;
 //! * [`volume`]: file systems that fill up, are slow, or lose unsynced writes;
 //! * [`preload`]: libraries for `LD_PRELOAD` that replace calls of the C library;
-//! * [`cgroup`]: limits on memory and CPU time;
+//! * [`cgroup`]: limits on memory, CPU time and writes;
 //! * [`modes`]: file permissions of members' data;
 //! * [`usage`]: CPU, memory and disk usage of a process.
 
@@ -25,10 +25,7 @@ pub mod network;
 pub mod port;
 pub mod preload;
 pub mod process;
-mod skip;
 pub mod tls;
 pub mod usage;
 pub mod volume;
 pub mod wait;
-
-pub use skip::skip;

@@ -59,14 +59,11 @@ const SLOW_MEMBER: usize = 2;
 const SLOW_DISK_BYTES_PER_SEC: u64 = 4 << 20;
 
 /// The settings to start a cluster with.
-pub struct Plan {
-    kind: Kind,
-    program: Option<PathBuf>,
+pub type Plan = crate::plan::Plan<Members>;
+
+/// The settings that only a cluster has.
+pub struct Members {
     size: usize,
-    flags: Vec<String>,
-    environment: Vec<(String, PathBuf)>,
-    test_env: Environment,
-    security: Option<Security>,
     addresses: Option<Addresses>,
     parent: Option<PathBuf>,
 }
@@ -75,72 +72,25 @@ impl Plan {
     /// A cluster of `size` members with default flags, on loopback.
     #[must_use]
     pub fn new(kind: Kind, size: usize) -> Self {
-        Self {
-            kind,
-            program: None,
+        let shape = Members {
             size,
-            flags: Vec::new(),
-            environment: Vec::new(),
-            test_env: Environment::default(),
-            security: None,
             addresses: None,
             parent: None,
-        }
-    }
-
-    /// Adds a flag for every member.
-    #[must_use]
-    pub fn flag(mut self, flag: &str) -> Self {
-        self.flags.push(flag.to_owned());
-        self
-    }
-
-    /// Disables fsync on either server, for tests that compare responses and never cut the power.
-    #[must_use]
-    pub fn without_fsync(self) -> Self {
-        self.flag("--unsafe-no-fsync=true")
-    }
-
-    /// Runs the members with this executable instead of the default server binary.
-    #[must_use]
-    pub fn program(mut self, program: PathBuf) -> Self {
-        self.program = Some(program);
-        self
+        };
+        Self::of(kind, shape)
     }
 
     /// Uses these addresses.
     #[must_use]
     pub fn on(mut self, addresses: &Addresses) -> Self {
-        self.addresses = Some(addresses.clone());
-        self
-    }
-
-    /// Sets environment variables for every member.
-    #[must_use]
-    pub fn environment(mut self, variables: Vec<(String, PathBuf)>) -> Self {
-        self.environment = variables;
-        self
-    }
-
-    /// Runs the members in this test environment: a set of conditions such as a slow follower or a
-    /// low descriptor limit.
-    #[must_use]
-    pub fn inside(mut self, test_env: &Environment) -> Self {
-        self.test_env = test_env.clone();
-        self
-    }
-
-    /// Uses these security settings instead of those of the test environment.
-    #[must_use]
-    pub fn secured(mut self, security: &Security) -> Self {
-        self.security = Some(security.without_token());
+        self.shape.addresses = Some(addresses.clone());
         self
     }
 
     /// Creates the data directories and logs below this directory.
     #[must_use]
     pub fn below(mut self, parent: PathBuf) -> Self {
-        self.parent = Some(parent);
+        self.shape.parent = Some(parent);
         self
     }
 
@@ -178,17 +128,17 @@ impl Plan {
     #[must_use]
     pub fn prepare(mut self) -> Cluster {
         let only_ipv6 = self.test_env.protocol() == Protocol::Ipv6;
-        let addresses = match self.addresses {
+        let addresses = match self.shape.addresses {
             None | Some(Addresses::Loopback(_)) if only_ipv6 => Addresses::loopback_ipv6(),
             None => Addresses::loopback(),
             Some(addresses) => addresses,
         };
-        if self.parent.is_some() {
+        if self.shape.parent.is_some() {
             self.test_env = self.test_env.without(Condition::LogVolume);
         }
         let dir = tempfile::Builder::new()
             .prefix("cluster-")
-            .tempdir_in(self.parent.unwrap_or_else(std::env::temp_dir))
+            .tempdir_in(self.shape.parent.unwrap_or_else(std::env::temp_dir))
             .expect("the temporary directory is writable");
         let hosts = (0..member::MEMBERS_MAX).map(|nth| addresses.host(nth));
         let security = self.security;
@@ -210,8 +160,8 @@ impl Plan {
             _backups: backups,
             dir,
         };
-        let initial = cluster.initial_cluster(self.size);
-        for _ in 0..self.size {
+        let initial = cluster.initial_cluster(self.shape.size);
+        for _ in 0..self.shape.size {
             cluster.add(Start::New, initial.clone());
         }
         cluster

@@ -17,7 +17,7 @@ use sternpost_conformance::seeds;
 /// of rounds at full size, and the quick size has 3 % of them.
 fn rounds(full: u64) -> impl Iterator<Item = (u64, StdRng)> {
     let quick = (full * 3).div_ceil(100);
-    let seeds = seeds(&format!("1-{quick}"), &format!("1-{full}")).into_iter();
+    let seeds = seeds(&format!("1-{quick}"), &format!("1-{full}"));
     seeds.map(|seed| (seed, StdRng::seed_from_u64(seed)))
 }
 

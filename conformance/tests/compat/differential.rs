@@ -2,8 +2,7 @@
 
 use prost::Message as _;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::vec;
+use std::sync::Arc;
 use sternpost_conformance::differential::counters::{self, Abandon, Counters};
 use sternpost_conformance::differential::generate::users::USERS;
 use sternpost_conformance::differential::users::ANONYMOUS;
@@ -13,7 +12,7 @@ use sternpost_conformance::history::event::revision;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::tls::credentials::Credentials;
 use sternpost_conformance::tls::pki::Pki;
-use sternpost_conformance::{seed, seeds, size};
+use sternpost_conformance::{Seeds, seeds, size};
 use sternpost_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 /// Number of seeds that run concurrently. Concurrency helps because many operations only wait for a
@@ -30,7 +29,7 @@ const OFTEN: u64 = 100;
 struct Comparison {
     kind: Kind,
     test: &'static str,
-    seeds: Vec<u64>,
+    seeds: Seeds,
     ops: usize,
     users: bool,
 }
@@ -41,7 +40,7 @@ fn the_reference_does_not_differ_from_itself() {
     compare(&Comparison {
         kind: Kind::Etcd,
         test: "differential::the_reference",
-        seeds: vec![seed(99)],
+        seeds: seeds("99", "99"),
         ops: 1500,
         users: false,
     });
@@ -126,11 +125,10 @@ async fn abandoned_streams_are_counted_under_the_same_codes() {
 }
 
 fn compare(comparison: &Comparison) {
-    let next = Mutex::new(comparison.seeds.clone().into_iter());
     let mut coverage = coverage(comparison);
     let mut reports = Vec::new();
     std::thread::scope(|scope| {
-        let workers = [(); WORKERS].map(|()| scope.spawn(|| worker(comparison, &next)));
+        let workers = [(); WORKERS].map(|()| scope.spawn(|| worker(comparison)));
         for worker in workers {
             let (counted, differences) = worker.join().expect("a lane does not panic");
             coverage.add(counted);
@@ -161,15 +159,14 @@ fn coverage(comparison: &Comparison) -> Coverage {
 
 /// Runs one seed after another. Each worker is a dedicated thread, because a server process is
 /// killed when the thread that started it exits.
-fn worker(comparison: &Comparison, next: &Mutex<vec::IntoIter<u64>>) -> (Coverage, Vec<String>) {
+fn worker(comparison: &Comparison) -> (Coverage, Vec<String>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime needs a few file descriptors");
-    let next = || next.lock().expect("no lane panics").next();
     let mut coverage = coverage(comparison);
     let mut reports = Vec::new();
-    while let Some(seed) = next() {
+    for seed in &comparison.seeds {
         let (security, credentials) = security(comparison.users, seed);
         let start = |kind| {
             let plan = Plan::new(kind).without_fsync();

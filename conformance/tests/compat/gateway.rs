@@ -14,7 +14,7 @@ use sternpost_conformance::gateway::{
     websocket::WebSocket,
 };
 use sternpost_conformance::target::{Kind, Plan, Target};
-use sternpost_conformance::{binaries, http, seed, size, wait};
+use sternpost_conformance::{binaries, http, rounds, seed, wait};
 use sternpost_proto::{ROUTES, etcdserverpb as pb};
 
 /// How long to wait for a client to join a lock's queue or to get the lock; far longer than either
@@ -232,11 +232,12 @@ fn every_path_responds_like_etcd() {
 
 #[test]
 fn random_requests_have_the_same_answers() {
-    let (seed, requests) = (seed(1), size(1000, 100_000));
+    let seed = seed(1);
     let targets = both();
     let mut generator = Generator::new(seed);
-    let mut accepted = 0;
-    for request in 0..requests {
+    let (mut requests, mut accepted) = (0, 0);
+    for request in rounds(1000, 100_000) {
+        requests += 1;
         let (path, body) = generator.request();
         let what = format!("seed {seed}, request {request}: {path} {body}");
         let send = |target: &Target| post(target, path, &body);

@@ -9,9 +9,9 @@ use sternpost_conformance::environment::Environment;
 use sternpost_conformance::ledger::check;
 use sternpost_conformance::ledger::cluster::MemberFault;
 use sternpost_conformance::ledger::round::Rounds;
+use sternpost_conformance::seed;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::volume::power::Disk;
-use sternpost_conformance::{seed, size};
 
 const SEED: u64 = 11;
 
@@ -30,7 +30,7 @@ async fn all_are_killed() {
     let seed = seed(SEED + 2);
     let mut cluster = plan(3, seed).start();
     let mut run = Rounds::new(seed);
-    for round in 0..rounds() {
+    for round in rounds() {
         all_at_once(&mut run, &mut cluster, round, |cluster| cluster.kill_all()).await;
     }
 }
@@ -48,7 +48,7 @@ async fn all_lose_power() {
     let seed = seed(SEED + 3);
     let mut cluster = plan(3, seed).below(disk.mount_point()).start();
     let mut run = Rounds::new(seed);
-    for round in 0..rounds() {
+    for round in rounds() {
         all_at_once(&mut run, &mut cluster, round, |cluster| {
             disk.lose_power();
             cluster.kill_all();
@@ -59,8 +59,8 @@ async fn all_lose_power() {
     drop(cluster);
 }
 
-fn rounds() -> u64 {
-    size(1, 50)
+fn rounds() -> impl Iterator<Item = u64> {
+    sternpost_conformance::rounds(1, 50)
 }
 
 /// Kills `count` random members in each round. Each test draws its operating conditions from a
@@ -69,7 +69,7 @@ async fn some_are_killed(size: usize, count: usize, test: u64) {
     let seed = seed(SEED + test);
     let mut cluster = plan(size, seed).start();
     let mut run = Rounds::new(seed);
-    for round in 0..rounds() {
+    for round in rounds() {
         let leader = cluster.wait_leader().await;
         let mut members: Vec<usize> = (0..size).collect();
         members.shuffle(&mut StdRng::seed_from_u64(seed ^ round));

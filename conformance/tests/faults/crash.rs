@@ -7,13 +7,12 @@ use sternpost_conformance::ledger::check;
 use sternpost_conformance::ledger::restarts::Restarts;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::target::{Kind, Plan};
-use sternpost_conformance::{seed, size};
+use sternpost_conformance::{rounds, seed};
 
 const SEED: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_loses_nothing() {
-    let rounds = size(5, 300);
     let seed = seed(SEED);
     let mut run = Rounds::new(seed);
     // Keep the log short, so that some crashes happen during snapshots, flushes and log purges.
@@ -21,7 +20,7 @@ async fn kill_9_loses_nothing() {
     let mut target = plan.inside(&Environment::of_run(seed)).start();
     let mut restarts = Restarts::default();
     let (mut hashes, mut expired, mut unknown) = (0, 0, 0);
-    for round in 0..rounds {
+    for round in rounds(5, 300) {
         run.load_and_crash(&mut target, async |target| target.kill())
             .await;
         if run.one_in(4) {

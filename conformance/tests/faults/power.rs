@@ -16,10 +16,10 @@ const DETECTION_ROUNDS: u64 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_loss_loses_nothing() {
-    for seed in seeds("5", "5") {
+    for seed in seeds("5", "5-9") {
         let Some(disk) = disk() else { return };
         let mut target = plan(&disk).start();
-        if let Err(wrong) = lose_power(&disk, &mut target, seed, size(3, 50)).await {
+        if let Err(wrong) = lose_power(&disk, &mut target, seed, size(3, 10)).await {
             panic!("{}\n{}", wrong.join("\n"), repeat_with(&[seed]));
         }
     }

@@ -6,7 +6,7 @@
 //! repeat it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use sternpost_conformance::cluster::Addresses;
 use sternpost_conformance::disk::faults::Faults;
 use sternpost_conformance::environment::{Condition, Environment};
@@ -17,7 +17,7 @@ use sternpost_conformance::robustness::run::{self, MEMBERS, RunSettings};
 use sternpost_conformance::robustness::verdict::RunStats;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::volume::power::Disk;
-use sternpost_conformance::{given_seeds, repeat_with, seeds, size};
+use sternpost_conformance::{repeat_with, seeds, size};
 
 /// The linearizability checker has to guess the order of the requests that got no response. With a
 /// wrong guess, it could reject a correct history or miss a lost write, so it has its own tests.
@@ -31,22 +31,16 @@ fn the_linearizability_checker_passes_its_own_tests() {
 fn client_guarantees_hold_under_random_faults() {
     let checker = linearizable::build();
     let begun = Instant::now();
-    let given = given_seeds();
     let network = Network::run(Protocol::Ipv4, 1, 0, |_| ());
     if let Err(why) = &network {
         Network::missing(why);
     }
     let disk = Faults::new();
     let kinds = fault::kinds(network.is_ok());
-    let first = given.as_ref().map_or(1, |seeds| seeds[0]);
-    // Without given seeds, no run but the first starts after this time.
-    let limit = Duration::from_secs(size(0, 1800));
-    let seeds: Box<dyn Iterator<Item = u64>> = match given {
-        Some(seeds) => Box::new(seeds.into_iter()),
-        None => Box::new((first..).take_while(|seed| *seed == first || begun.elapsed() < limit)),
-    };
+    let mut first = None;
     let (mut all, mut runs) = (Vec::new(), 0);
-    for seed in seeds {
+    for seed in seeds("1", "1-60") {
+        let first = *first.get_or_insert(seed);
         let dir = tempfile::Builder::new().prefix("robustness-").tempdir();
         let dir = dir.expect("the temporary directory is writable");
         let faults = faults_of_run(&kinds, first, runs, size(5, 7));

@@ -1,4 +1,4 @@
-//! A skipped test is listed and counted by `scripts/nextest.sh`, and fails where skips are forbidden.
+//! `scripts/nextest.sh` lists and counts skips and repeats. A skip fails where skips are forbidden.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -12,16 +12,23 @@ const CHILD: &str = "STERNPOST_CHILD";
 #[test]
 fn a_skip_is_listed_and_counted_or_fails() {
     if env::var_os(CHILD).is_some() {
+        sternpost_conformance::repeat("etcd failed");
         sternpost_conformance::skip("no disk");
         return sternpost_conformance::skip("no network");
     }
     let (passed, text) = run("0");
     assert!(passed, "{text}");
     assert!(text.contains(&format!("SKIPPED {TEST}: no disk")), "{text}");
-    assert!(text.ends_with("2 passed, 0 failed, 1 skipped\n"), "{text}");
+    assert!(
+        text.ends_with("2 passed, 0 failed, 1 skipped, 1 repeats\n"),
+        "{text}"
+    );
     let (passed, text) = run("1");
     assert!(!passed, "{text}");
-    assert!(text.ends_with("2 passed, 1 failed, 0 skipped\n"), "{text}");
+    assert!(
+        text.ends_with("2 passed, 1 failed, 0 skipped, 1 repeats\n"),
+        "{text}"
+    );
 }
 
 /// Runs the script with a stand-in for nextest, which reports the child and two more tests.

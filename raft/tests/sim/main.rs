@@ -48,7 +48,7 @@ fn one_seed() {
 #[test]
 fn seeds_keep_every_promise() {
     let seeds = sternpost_size::seeds("1-12", "1-2000");
-    let runs = run_all(&seeds, None);
+    let runs = run_all(seeds, None);
     let violation: Vec<&Run> = runs.iter().filter(|run| run.violation.is_some()).collect();
     for run in &violation {
         println!("{}", run.report());
@@ -60,7 +60,12 @@ fn seeds_keep_every_promise() {
         runs.len(),
         violation.len()
     );
-    assert!(violation.is_empty(), "{} seeds failed", violation.len());
+    let failed: Vec<u64> = violation.iter().map(|run| run.seed).collect();
+    assert!(
+        failed.is_empty(),
+        "{}",
+        sternpost_size::repeat_with(&failed)
+    );
     // Require a minimum number of answers, because a cluster that answers no requests would pass
     // every invariant.
     let least = runs.len() as u64 * 20;
@@ -71,7 +76,7 @@ fn seeds_keep_every_promise() {
 fn scenarios_keep_every_promise() {
     let seeds = sternpost_size::size(&[1][..], &[1, 2]);
     let runs = scenarios::ALL.iter();
-    let runs = runs.flat_map(|scenario| run_all(seeds, Some(scenario.name)));
+    let runs = runs.flat_map(|scenario| run_all(seeds.iter().copied(), Some(scenario.name)));
     let failed = runs.filter(|run| run.violation.is_some());
     let reports: Vec<String> = failed.map(|run| run.report()).collect();
     assert!(reports.is_empty(), "{}", reports.join("\n"));
@@ -79,8 +84,7 @@ fn scenarios_keep_every_promise() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let seeds: Vec<u64> = vec![1, 1, 7, 7, 23, 23];
-    let runs = run_all(&seeds, None);
+    let runs = run_all([1, 1, 7, 7, 23, 23].into_iter(), None);
     for pair in runs.chunks(2) {
         let [first, second] = pair else { continue };
         assert_eq!(

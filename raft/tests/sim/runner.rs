@@ -5,6 +5,7 @@
 use crate::{host, scenarios, trace::Verbosity, world::World};
 use parking_lot::Mutex;
 use std::{
+    collections::BTreeMap,
     env,
     process::{Command, Stdio},
     thread,
@@ -68,32 +69,24 @@ pub fn child() {
 
 /// Runs all seeds, as many at a time as there are processors. Returns the results in the order of
 /// `seeds`.
-pub fn run_all(seeds: &[u64], scenario: Option<&'static str>) -> Vec<Run> {
-    let next = Mutex::new(0);
-    let runs = Mutex::new(vec![None; seeds.len()]);
+pub fn run_all(
+    seeds: impl Iterator<Item = u64> + Send,
+    scenario: Option<&'static str>,
+) -> Vec<Run> {
+    let (seeds, runs) = (Mutex::new(seeds.enumerate()), Mutex::new(BTreeMap::new()));
+    let next = || seeds.lock().next();
     let lanes = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for _ in 0..lanes {
             scope.spawn(|| {
-                loop {
-                    let at = {
-                        let mut next = next.lock();
-                        *next += 1;
-                        *next - 1
-                    };
-                    if at >= seeds.len() {
-                        return;
-                    }
-                    let run = run(seeds[at], scenario);
-                    runs.lock()[at] = Some(run);
+                while let Some((at, seed)) = next() {
+                    let run = run(seed, scenario);
+                    runs.lock().insert(at, run);
                 }
             });
         }
     });
-    runs.into_inner()
-        .into_iter()
-        .map(|run| run.unwrap())
-        .collect()
+    runs.into_inner().into_values().collect()
 }
 
 fn run(seed: u64, scenario: Option<&'static str>) -> Run {

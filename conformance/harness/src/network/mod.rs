@@ -72,9 +72,9 @@ impl Network {
     /// Reports that a test was skipped because there is no test network.
     ///
     /// # Panics
-    /// As [`crate::skip()`].
+    /// As [`sternpost_size::skip`].
     pub fn missing(why: &str) {
-        crate::skip(&format!("cut and slow links: no test network: {why}"));
+        sternpost_size::skip(&format!("cut and slow links: no test network: {why}"));
     }
 
     /// Creates the hosts and the switch, and moves the calling thread to the clients' host.

@@ -13,11 +13,10 @@ mod volumes;
 
 use plan::{Action, Step};
 use release::Release;
-use std::sync::Mutex;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{panic::catch_unwind, thread};
 use sternpost_conformance::chart::{Fault, LIMIT, Manifests, StatefulSet, chart_dir, helm};
-use sternpost_conformance::{repeat_with, seeds};
+use sternpost_conformance::seeds;
 
 /// Names and client ports. The ports differ, so that no put reaches the wrong release.
 const RELEASES: [(&str, u16); 2] = [("my-etcd", 2379), ("your-etcd", 3379)];
@@ -35,40 +34,24 @@ let timer = "--set=extraEnvVars[0].name=ETCD_HEARTBEAT_INTERVAL,extraEnvVars[1].
 let millis = "--set-string=extraEnvVars[0].value=400,extraEnvVars[1].value=2000";
         Manifests::render_release(name, &chart_dir(), &[&values, timer, millis]).expect("the chart renders")
     });
-    let queue = Mutex::new(seeds("2-3", "1-200").into_iter());
-    let job = || -> Vec<u64> {
-        std::iter::from_fn(|| queue.lock().expect("no holder panics").next())
-            .filter(|seed| !passes(*seed, &manifests))
-            .collect()
-    };
-    let failed: Vec<u64> = thread::scope(|scope| {
-        let jobs: Vec<_> = (0..SEEDS_AT_ONCE).map(|_| scope.spawn(job)).collect();
-        jobs.into_iter()
-            .flat_map(|it| it.join().expect("jobs catch panics"))
-            .collect()
-    });
-    assert!(failed.is_empty(), "{}", repeat_with(&failed));
+    seeds("2-3", "1-200").run_each(SEEDS_AT_ONCE, |seed| live(seed, &manifests));
 }
 
-fn passes(seed: u64, manifests: &[Manifests; 2]) -> bool {
+fn live(seed: u64, manifests: &[Manifests; 2]) {
     let begun = Instant::now();
-    let ran = catch_unwind(|| {
-        StatefulSet::run_all(RELEASES.map(|it| it.0), |[my, your]| {
-            println!("seed {seed}: logs in {}", my.kubelet.dir("logs").display());
-            let mut releases = [(0, my), (1, your)].map(|(nth, mut set)| {
-                set.apply(manifests[nth].clone());
-                Release::new(set, RELEASES[nth].1)
-            });
-            run_until(&mut releases, "the first start", Release::is_ready);
-            for step in plan::draw(seed) {
-                println!("seed {seed}: {:.1?}: {step:?}", begun.elapsed());
-                take(step, &mut releases);
-            }
+    StatefulSet::run_all(RELEASES.map(|it| it.0), |[my, your]| {
+        println!("seed {seed}: logs in {}", my.kubelet.dir("logs").display());
+        let mut releases = [(0, my), (1, your)].map(|(nth, mut set)| {
+            set.apply(manifests[nth].clone());
+            Release::new(set, RELEASES[nth].1)
         });
+        run_until(&mut releases, "the first start", Release::is_ready);
+        for step in plan::draw(seed) {
+            println!("seed {seed}: {:.1?}: {step:?}", begun.elapsed());
+            take(step, &mut releases);
+        }
     });
-    let outcome = if ran.is_ok() { "passed" } else { "FAILED" };
-    println!("seed {seed}: {outcome} after {:.0?}", begun.elapsed());
-    ran.is_ok()
+    println!("seed {seed}: passed after {:.0?}", begun.elapsed());
 }
 
 fn take(step: Step, releases: &mut [Release; 2]) {

@@ -12,9 +12,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{Addresses, Plan};
 use sternpost_conformance::network::{Network, Protocol, links::Rule};
-use sternpost_conformance::size;
 use sternpost_conformance::target::Kind;
-use sternpost_conformance::wait;
+use sternpost_conformance::{repeat, size, wait};
 
 /// The default of both servers.
 const ELECTION: Duration = Duration::from_secs(1);
@@ -23,8 +22,9 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// long.
 const WATCHED_ELECTIONS: u32 = 3;
 
-/// A stalled process or a split vote changes a run. A difference counts if it shows in each attempt.
-const ATTEMPTS: usize = 3;
+/// A stalled process or a split vote can change etcd's signals. Sternpost runs once, and must show
+/// what etcd shows in one of this many runs.
+const RUNS_OF_ETCD: usize = 3;
 
 #[test]
 fn three_members_show_what_etcd_shows() {
@@ -44,20 +44,29 @@ fn compare_all(members: usize, quick: &str) {
         std::env::var("STERNPOST_FAULTS").unwrap_or_else(|_| size(quick, "all").to_owned());
     let mut partitions = shapes::selected(&selected);
     partitions.retain(|partition| partition.size() == members);
-    partitions.retain(|partition| !(0..ATTEMPTS).any(|_| is_equal(partition)));
+    partitions.retain(|partition| !matches_etcd(partition));
     let names: Vec<&str> = partitions.iter().map(|it| it.name.as_str()).collect();
     assert!(names.is_empty(), "the signals differ in {names:?}");
 }
 
-/// Runs a partition on both servers at the same time, and prints the differences.
-fn is_equal(partition: &Partition) -> bool {
+fn matches_etcd(partition: &Partition) -> bool {
     let (ours, theirs) = thread::scope(|scope| {
         let theirs = scope.spawn(|| run(Kind::Etcd, partition));
         let ours = run(Kind::Sternpost, partition);
         (ours, theirs.join().expect("etcd runs"))
     });
+    let repeated = (1..RUNS_OF_ETCD).map(|_| {
+        repeat(&format!("{}: only etcd's run", partition.name));
+        run(Kind::Etcd, partition)
+    });
+    let mut runs = std::iter::once(theirs).chain(repeated);
+    runs.any(|theirs| is_equal(partition, &ours, &theirs))
+}
+
+/// Prints the differences.
+fn is_equal(partition: &Partition, ours: &[Shown], theirs: &[Shown]) -> bool {
     let (name, mut is_equal) = (&partition.name, true);
-    for (role, (ours, theirs)) in ours.iter().zip(&theirs).enumerate() {
+    for (role, (ours, theirs)) in ours.iter().zip(theirs).enumerate() {
         let Some(expected) = partition.has_leader(role) else {
             continue;
         };

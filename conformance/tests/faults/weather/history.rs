@@ -155,6 +155,12 @@ impl Outage {
         self.gaps().iter().all(|gap| gap.has_ended)
     }
 
+    /// Whether each gap that etcd ended has ended.
+    pub fn ends_like(&self, etcd: &Self) -> bool {
+        let mut pairs = self.gaps().into_iter().zip(etcd.gaps());
+        pairs.all(|(ours, theirs)| ours.has_ended || !theirs.has_ended)
+    }
+
     /// Whether each gap that etcd ended has ended within 1.5 times that plus two election timeouts.
     pub fn keeps_up_with(&self, etcd: &Self, election: Duration) -> bool {
         self.gaps().iter().zip(etcd.gaps()).all(|(ours, theirs)| {

@@ -11,60 +11,63 @@ mod scenarios;
 mod trial;
 
 use draw::Case;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use sternpost_conformance::target::Kind;
-use sternpost_conformance::{repeat_with, seeds};
+use sternpost_conformance::{repeat, seeds};
+use trial::Outcome;
 
-/// Seeds that need little time.
-const QUICK_SEEDS: &str = "6,28,30";
+/// Seeds that need little time, and that etcd serves.
+const QUICK_SEEDS: [u64; 3] = [6, 28, 30];
 
-/// A busy machine can make any server time out, so a timeout fails a seed only if it occurs in each
-/// attempt. Any other error fails it at once.
-const ATTEMPTS: usize = 3;
+/// If etcd fails a quick seed, a busy machine has disturbed its run, so that run is repeated.
+const RUNS_OF_ETCD: usize = 3;
 
-/// Among this many seeds, etcd must serve half, or the comparison says too little.
-const COUNTED_SEEDS_MIN: usize = 20;
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Verdict {
-    BothServe,
-    TooMuchForEtcd,
-    TimedOut,
-    Failed,
-}
+/// etcd serves about four of five seeds. Among this many, it must serve half.
+const COUNTED_SEEDS_MIN: u64 = 20;
 
 #[test]
 fn sternpost_serves_whatever_etcd_serves() {
     if !trial::has_slow_disks() {
         return;
     }
-    let seeds = seeds(QUICK_SEEDS, "1-30");
-    let (mut served, mut failed) = (0, Vec::new());
-    for seed in &seeds {
-        let mut verdicts = (0..ATTEMPTS).map(|_| compare(*seed));
-        match verdicts.find(|it| *it != Verdict::TimedOut) {
-            Some(Verdict::BothServe) => served += 1,
-            Some(Verdict::TooMuchForEtcd) => {}
-            _ => failed.push(*seed),
-        }
-    }
-    println!("both serve {served} of {} seeds", seeds.len());
-    assert!(failed.is_empty(), "{}", repeat_with(&failed));
-    assert!(seeds.len() < COUNTED_SEEDS_MIN || 2 * served >= seeds.len());
+    let quick = QUICK_SEEDS.map(|seed| seed.to_string()).join(",");
+    let (seeds, compared) = (seeds(&quick, "1-30"), AtomicU64::new(0));
+    seeds.run_each(1, |seed| {
+        compared.fetch_add(compare(seed).into(), Relaxed);
+    });
+    let (all, compared) = (seeds.taken(), compared.into_inner());
+    let least = match all {
+        COUNTED_SEEDS_MIN.. => all / 2,
+        _ => all.min(QUICK_SEEDS.len() as u64),
+    };
+    println!("both serve {compared} of {all} seeds");
+    assert!(compared >= least, "etcd serves too few seeds to compare");
 }
 
-fn compare(seed: u64) -> Verdict {
+/// Returns whether etcd serves the seed.
+///
+/// # Panics
+/// When Sternpost dies, or fails a request where etcd doesn't.
+fn compare(seed: u64) -> bool {
     let case = Case::draw(seed);
-    let [ours, theirs] = [Kind::Sternpost, Kind::Etcd].map(|kind| trial::run(kind, &case));
-    let verdict = match (&ours.result, &theirs.result) {
-        _ if ours.has_died => Verdict::Failed,
-        (_, Err(_)) => Verdict::TooMuchForEtcd,
-        (Ok(()), _) => Verdict::BothServe,
-        (Err(error), _) if error.contains("timed out") => Verdict::TimedOut,
-        (Err(_), _) => Verdict::Failed,
-    };
-    println!("seed {seed}: {verdict:?}: {case:?}\n  Sternpost: {ours}\n  etcd: {theirs}");
-    if verdict == Verdict::Failed {
-        println!("{}", ours.log_tail);
+    let ours = trial::run(Kind::Sternpost, &case);
+    println!("seed {seed}: {case:?}\n  Sternpost: {ours}");
+    assert!(!ours.has_died, "{}", ours.log_tail);
+    let theirs = run_etcd(seed, &case);
+    println!("  etcd: {theirs}");
+    let is_served = theirs.result.is_ok();
+    assert!(ours.result.is_ok() || !is_served, "{}", ours.log_tail);
+    is_served
+}
+
+fn run_etcd(seed: u64, case: &Case) -> Outcome {
+    let mut outcome = trial::run(Kind::Etcd, case);
+    for _ in 1..RUNS_OF_ETCD {
+        if outcome.result.is_ok() || !QUICK_SEEDS.contains(&seed) {
+            break;
+        }
+        repeat(&format!("seed {seed}: only etcd's run: {outcome}"));
+        outcome = trial::run(Kind::Etcd, case);
     }
-    verdict
+    outcome
 }

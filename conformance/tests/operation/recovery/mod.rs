@@ -15,8 +15,7 @@ mod world;
 
 use hosts::{Hosts, LIMIT};
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
-use std::{panic::catch_unwind, thread};
-use sternpost_conformance::{repeat_with, seeds, wait};
+use sternpost_conformance::{seeds, wait};
 use world::World;
 
 const SEEDS_AT_ONCE: usize = 2;
@@ -43,19 +42,7 @@ fn the_commands_of_check_bring_back_every_surviving_write() {
 }
 
 fn each_seed(live: fn(u64)) {
-    let seeds = seeds("1-2", "1-200");
-    let mut failed = Vec::new();
-    for seeds in seeds.chunks(SEEDS_AT_ONCE) {
-        thread::scope(|scope| {
-            let run = |&seed| scope.spawn(move || catch_unwind(|| live(seed)).map_err(|_| seed));
-            let runs: Vec<_> = seeds.iter().map(run).collect();
-            let results = runs
-                .into_iter()
-                .map(|it| it.join().expect("panics are caught"));
-            failed.extend(results.filter_map(Result::err));
-        });
-    }
-    assert!(failed.is_empty(), "{}", repeat_with(&failed));
+    seeds("1-2", "1-200").run_each(SEEDS_AT_ONCE, live);
 }
 
 /// An odd seed and the next one take the two halves of one order, so they cover all steps.

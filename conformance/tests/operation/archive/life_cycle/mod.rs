@@ -9,11 +9,7 @@ mod model;
 mod world;
 
 use rand::seq::IndexedRandom as _;
-use std::panic::{self, AssertUnwindSafe};
-use std::sync::Mutex;
-use std::thread;
-use sternpost_conformance::preload;
-use sternpost_conformance::{repeat_with, seeds};
+use sternpost_conformance::{preload, seeds};
 use tempfile::TempDir;
 use world::World;
 
@@ -63,24 +59,10 @@ const WEIGHTS: [(Step, u32); 16] = [
 fn every_restore_returns_a_state_that_the_cluster_had() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let clock = preload::library("harness/clock.c", &[], dir.path());
-    let queue = Mutex::new(seeds("1-2", "1-40").into_iter());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
-    let fails = |seed: &u64| {
-        let run = || runtime.block_on(async { live(World::new(*seed, &clock)).await });
-        panic::catch_unwind(AssertUnwindSafe(run)).is_err()
-    };
-    let work = || -> Vec<u64> {
-        let seeds = std::iter::from_fn(|| queue.lock().expect("no holder panics").next());
-        seeds.filter(fails).collect()
-    };
-    let failed: Vec<u64> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..SEEDS_AT_ONCE).map(|_| scope.spawn(work)).collect();
-        workers
-            .into_iter()
-            .flat_map(|worker| worker.join().expect("panics are caught"))
-            .collect()
+    seeds("1-2", "1-40").run_each(SEEDS_AT_ONCE, |seed| {
+        runtime.block_on(async { live(World::new(seed, &clock)).await });
     });
-    assert!(failed.is_empty(), "{}", repeat_with(&failed));
 }
 
 async fn live(mut world: World) {
