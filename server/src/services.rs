@@ -5,7 +5,9 @@ use crate::snapshot_stream::Snapshots;
 use crate::{
     admission::{FairQueue, Window},
     backup::Backups,
-    cluster::{self, ConsistencyChecker, LeaderLink, Membership, Prober},
+    cluster::{
+        self, BackupDuty, ConsistencyChecker, DigestMismatch, LeaderLink, Membership, Prober,
+    },
     lease::{self, Leases},
     member::{Member, MemberRole},
     read::{Reader, scrub, stream::Streams},
@@ -51,6 +53,8 @@ pub struct Services {
     pub membership: Arc<Membership>,
     /// Compares the data of the members to detect corruption.
     pub consistency: Arc<ConsistencyChecker>,
+    /// Whether this member takes the cluster's backups.
+    pub backup_duty: Arc<BackupDuty>,
     /// Takes backups, if they are configured.
     pub backups: Backups,
     published: CancellationToken,
@@ -72,7 +76,16 @@ impl Services {
         let reader = Arc::new(Reader::new(member.clone()));
         let proposer = Arc::new(Proposer::new(member.clone()));
         let link = Arc::new(LeaderLink::new(member.clone(), members));
-        let prober = Arc::new(Prober::new(member.clone(), link.clone()));
+        let takes_backups = !member.config.sternpost_backup_url.is_empty();
+        let backup_duty = Arc::new(BackupDuty::new(takes_backups));
+        let mismatch = Arc::new(DigestMismatch::default());
+        let prober = Prober::new(
+            member.clone(),
+            link.clone(),
+            backup_duty.clone(),
+            mismatch.clone(),
+        );
+        let prober = Arc::new(prober);
         let membership = Membership::new(reader.clone(), link.clone(), prober.clone());
         let hub_options = HubOptions {
             fragment_bytes: member.config.grpc_receive_max(),
@@ -84,16 +97,14 @@ impl Services {
             hub_options,
             &member.memory,
         );
-        let consistency = ConsistencyChecker::new(reader.clone(), proposer.clone(), prober.clone());
+        let consistency =
+            ConsistencyChecker::new(reader.clone(), proposer.clone(), prober.clone(), mismatch);
         let services = Arc::new(Self {
             consistency: Arc::new(consistency),
             hubs,
             streams: Streams::new(reader.clone()),
             snapshots: Snapshots::new(reader.clone()),
-            writes: WriteAdmission::new(
-                reader.clone(),
-                Quota::new(proposer.clone(), prober.clone()),
-            ),
+            writes: WriteAdmission::new(reader.clone(), Quota::new(proposer.clone())),
             passwords: Passwords::new(&member.config),
             logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
             root_logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
@@ -106,6 +117,7 @@ impl Services {
             reader,
             proposer,
             prober,
+            backup_duty,
         });
         services.start_tasks();
         services
@@ -135,7 +147,7 @@ impl Services {
         self.spawn(async move { all.member.record_history().await });
         self.spawn(cluster::follow(self.prober.clone()));
         self.spawn(cluster::probe(self.prober.clone()));
-        self.spawn(cluster::shed(self.prober.clone()));
+        self.spawn(cluster::shed(member.clone()));
         self.spawn(scrub::run(self.reader.clone()));
         self.spawn(cluster::compare(self.consistency.clone()));
         self.spawn(cluster::promote(self.membership.clone()));
@@ -160,7 +172,7 @@ impl Services {
         self.backups.start(
             self.reader.clone(),
             self.proposer.clone(),
-            self.prober.clone(),
+            self.backup_duty.clone(),
             self.published.clone(),
         );
         if let Some(usage) = member.usage.clone() {

@@ -36,7 +36,7 @@ pub fn resume(session: &BackupSession<'_>, timeline: &Timeline) {
 /// that has caught up by a snapshot lacks the entries before that snapshot.
 fn pass_on(session: &BackupSession<'_>, end: u64) -> bool {
     let context = session.context;
-    let passes = context.plan.archive_every.is_some() && context.prober.backup_duty.pass_on(end);
+    let passes = context.plan.archive_every.is_some() && context.duty.pass_on(end);
     if passes {
         tracing::info!(
             "another member has the changes that are not archived: leaving the backups to it"

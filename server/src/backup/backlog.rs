@@ -20,7 +20,7 @@ pub async fn run(context: &Context) {
     let mut oldest = (None, Instant::now());
     while context.plan.archive_every.is_some() && !member.stopping.is_cancelled() {
         observe(context);
-        let duty = &context.prober.backup_duty;
+        let duty = &context.duty;
         match duty.is_ours() {
             true => member
                 .metrics

@@ -1,6 +1,6 @@
 //! What all backup tasks need from the member.
 
-use crate::{cluster::Prober, read::Reader, write::propose::Proposer};
+use crate::{cluster::BackupDuty, read::Reader, write::propose::Proposer};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use sternpost_backup::{BackupPlan, Times};
@@ -15,7 +15,7 @@ pub struct Context {
     pub plan: BackupPlan,
     pub reader: Arc<Reader>,
     pub proposer: Arc<Proposer>,
-    pub prober: Arc<Prober>,
+    pub duty: Arc<BackupDuty>,
     pub times: Mutex<Times>,
     /// Cancelled once the member has applied its last entry.
     pub node_stopped: CancellationToken,
@@ -25,7 +25,7 @@ impl Context {
     /// Whether this member should take backups now. A member on an older copy may be its own
     /// leader, so the leader's assignment is not enough.
     pub fn has_duty(&self) -> bool {
-        self.prober.backup_duty.is_ours() && self.reader.member.role.may_act()
+        self.duty.is_ours() && self.reader.member.role.may_act()
     }
 
     /// How often the tasks look for work.

@@ -64,6 +64,6 @@ impl<'a> Failures<'a> {
         self.context.reader.member.metrics.backup.set_failing(since);
         let lasts =
             since.is_some_and(|since| since.elapsed().unwrap_or(Duration::MAX) >= GIVE_WAY_AFTER);
-        self.context.prober.backup_duty.set_failing(lasts);
+        self.context.duty.set_failing(lasts);
     }
 }

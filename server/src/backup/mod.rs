@@ -28,7 +28,7 @@ pub use listing::list_catalog;
 pub use restorable::restorable;
 pub use sternpost_backup::BackupPlan;
 
-use crate::{cluster::Prober, read::Reader, write::propose::Proposer};
+use crate::{cluster::BackupDuty, read::Reader, write::propose::Proposer};
 use context::Context;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
@@ -62,7 +62,7 @@ impl Backups {
         &self,
         reader: Arc<Reader>,
         proposer: Arc<Proposer>,
-        prober: Arc<Prober>,
+        duty: Arc<BackupDuty>,
         published: CancellationToken,
     ) {
         // Errors can be ignored: the flags were validated before the data directory was opened.
@@ -75,7 +75,7 @@ impl Backups {
             plan,
             reader,
             proposer,
-            prober,
+            duty,
             times: Mutex::default(),
             node_stopped,
         };
@@ -123,7 +123,7 @@ impl Context {
     /// Takes backups whenever this member is the selected one.
     async fn take_backups(&self) {
         // The only member of a cluster need not wait for the next round of probes.
-        self.prober.assign_backup_duty();
+        self.duty.assign(&self.reader.member);
         let stopping = &self.reader.member.stopping;
         while !stopping.is_cancelled() {
             if self.has_duty() {
@@ -144,7 +144,7 @@ impl Context {
 
     fn give_up(&self, error: &str) {
         tracing::error!(error, "this member takes no backups until it is restarted");
-        self.prober.backup_duty.resign();
+        self.duty.resign();
         let metrics = &self.reader.member.metrics.backup;
         metrics.ended();
         metrics.failures.inc();
@@ -166,7 +166,7 @@ mod tests {
             plan: BackupPlan::new(&config).unwrap().unwrap(),
             reader: server.services.reader.clone(),
             proposer: server.services.proposer.clone(),
-            prober: server.services.prober.clone(),
+            duty: server.services.backup_duty.clone(),
             times: Mutex::default(),
             node_stopped: CancellationToken::new(),
         };

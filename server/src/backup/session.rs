@@ -93,7 +93,7 @@ impl<'a> BackupSession<'a> {
                 .backup
                 .archived_revision
                 .set(point.revision);
-            self.context.prober.backup_duty.set_backed_up(point.index);
+            self.context.duty.set_backed_up(point.index);
         }
     }
 

@@ -55,7 +55,7 @@ pub async fn run(session: &BackupSession<'_>, repository: &Repository, found: Ti
                 needed_by_archive = session.needs_full(),
                 "taking a backup"
             );
-            context.prober.backup_duty.set_uploading(true);
+            context.duty.set_uploading(true);
             let taken = take(
                 session,
                 repository,
@@ -66,7 +66,7 @@ pub async fn run(session: &BackupSession<'_>, repository: &Repository, found: Ti
                 },
             )
             .await;
-            context.prober.backup_duty.set_uploading(false);
+            context.duty.set_uploading(false);
             match taken {
                 Ok(backup) => {
                     scheduled_at = if is_due { time(&backup) } else { scheduled_at };

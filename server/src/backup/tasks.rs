@@ -20,7 +20,7 @@ pub async fn run(context: &Context) {
         () = work(&session) => {}
         () = deadline(&session) => tracing::warn!("the backup location is slow: the last uploads are abandoned"),
     }
-    context.prober.backup_duty.set_uploading(false);
+    context.duty.set_uploading(false);
     context.reader.member.metrics.backup.ended();
 }
 

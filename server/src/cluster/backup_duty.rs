@@ -5,8 +5,10 @@
 //! and only then does the leader pick another member. A member whose backups keep failing is replaced
 //! at once. If two members take backups at the same time, that wastes space but loses no backup.
 
+use crate::member::Member;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
+use sternpost_proto::internal::ProbeResponse;
 use tokio::time::Instant;
 
 /// How long an assignment lasts unless it is renewed. Members are probed every two seconds.
@@ -64,6 +66,19 @@ pub struct BackupStatus {
     pub archivable_after: Option<u64>,
     /// When the response arrived.
     pub at: Instant,
+}
+
+impl From<&ProbeResponse> for BackupStatus {
+    fn from(answer: &ProbeResponse) -> Self {
+        Self {
+            capable: answer.can_take_backups,
+            is_active: answer.takes_backups,
+            is_failing: answer.backups_fail,
+            backed_up: answer.backed_up_index,
+            archivable_after: answer.archivable_after,
+            at: Instant::now(),
+        }
+    }
 }
 
 impl BackupDuty {
@@ -158,18 +173,22 @@ impl BackupDuty {
         self.state.lock().answers.insert(id, answer);
     }
 
-    /// Chooses the assignee before each round of probes. `leads_since` is `None` unless this member
-    /// leads. `followers` lists only the followers that have caught up.
-    pub fn choose(&self, own: u64, leads_since: Option<Instant>, followers: &[u64], alone: bool) {
-        let now = Instant::now();
-        let mut state = self.state.lock();
-        let Some(since) = leads_since else {
-            state.chosen = None;
+    /// On the leader, chooses the assignee among itself and the followers that have caught up.
+    pub fn assign(&self, member: &Member) {
+        let leads = member.leadership.leading_term().is_some();
+        let Some(since) = member.leadership.elected_at().filter(|_| leads) else {
+            self.state.lock().chosen = None;
             return;
         };
-        let may_choose = alone || now.duration_since(since) >= REASSIGN_DELAY;
+        let (own, now) = (member.identity.member_id, Instant::now());
+        let (view, progress) = (member.node.reads().view(), member.node.progress());
+        let members = view.members().iter().map(|(id, _)| id.0);
+        let mut followers: Vec<u64> = members.filter(|id| *id != own).collect();
+        let may_choose = followers.is_empty() || now.duration_since(since) >= REASSIGN_DELAY;
+        followers.retain(|id| progress.has_caught_up(*id));
+        let mut state = self.state.lock();
         let own_if_capable = state.is_capable.then_some(own);
-        state.choose(now, may_choose, own_if_capable, followers);
+        state.choose(now, may_choose, own_if_capable, &followers);
         if state.chosen.is_some_and(|(id, _)| id == own) {
             state.until = Some(now + ASSIGNMENT_TTL);
         }

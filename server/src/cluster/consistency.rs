@@ -1,11 +1,14 @@
 //! Compares the data of all members to detect corruption. If a member differs from the majority,
 //! the leader proposes a CORRUPT alarm for that member, and the cluster rejects writes.
 //!
-//! Each member keeps a digest (a running checksum) of its applied state. The periodic health probes
-//! (`probe`) compare these digests continuously. The data on disk is compared by means of HashKV.
+//! Each member keeps a digest (a running checksum) of its applied state. `digests` compares these
+//! with each health probe. The data on disk is compared by means of HashKV.
 //! HashKV reads the whole history, so it runs only after a takeover or if a flag enables it.
 
-use super::probe::Prober;
+use super::{
+    digests::{self, DigestMismatch},
+    probe::Prober,
+};
 use crate::{error::ApiError, member::exit_fatally, read::Reader, write::propose::Proposer};
 use anyhow::anyhow;
 use futures_util::future::join_all;
@@ -102,6 +105,7 @@ pub struct ConsistencyChecker {
     reader: Arc<Reader>,
     proposer: Arc<Proposer>,
     prober: Arc<Prober>,
+    mismatch: Arc<DigestMismatch>,
 }
 
 /// Compares the members' data until the server stops.
@@ -121,7 +125,7 @@ pub async fn run(consistency: Arc<ConsistencyChecker>) {
     };
     let by_digests = async {
         loop {
-            consistency.prober.wait_for_mismatch().await;
+            consistency.mismatch.found().await;
             consistency.compare_digests().await;
         }
     };
@@ -130,11 +134,17 @@ pub async fn run(consistency: Arc<ConsistencyChecker>) {
 
 impl ConsistencyChecker {
     /// Creates the checker. [`run`] starts the comparisons.
-    pub fn new(reader: Arc<Reader>, proposer: Arc<Proposer>, prober: Arc<Prober>) -> Self {
+    pub fn new(
+        reader: Arc<Reader>,
+        proposer: Arc<Proposer>,
+        prober: Arc<Prober>,
+        mismatch: Arc<DigestMismatch>,
+    ) -> Self {
         Self {
             reader,
             proposer,
             prober,
+            mismatch,
         }
     }
 
@@ -145,7 +155,7 @@ impl ConsistencyChecker {
             return;
         };
         // Only a leader knows which members have its log.
-        if let Some((index, found)) = self.prober.digests().await
+        if let Some((index, found)) = digests::collect(&self.prober).await
             && leadership.leading_term() == Some(term)
         {
             self.raise_alarms(&found, term, &format!("entry {index} of the log"))
@@ -284,7 +294,7 @@ impl ConsistencyChecker {
             return Ok(());
         }
         // Directly after a takeover, this member's digest can't be compared with those of others.
-        if let Some((index, by_digest)) = self.prober.digests().await {
+        if let Some((index, by_digest)) = digests::collect(&self.prober).await {
             check_digests_match(&by_digest, &format!("entry {index} of the log"))?;
         }
         let hashes = self.hashes(member.config.request_timeout()).await;

@@ -3,8 +3,9 @@
 //!
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
 //!   `announce` tells them this member's address.
-//! - `probe` checks periodically which members answer. `consistency` compares their data.
-//!   `takeover_check` has it compare the data that came from etcd. `lag` times their delay.
+//! - `probe` checks periodically which members answer. `lag` times their delay.
+//! - `consistency` compares the members' data, by HashKV and by their `digests`. `takeover_check`
+//!   has it compare the data that came from etcd.
 //! - `change` implements membership changes, and `promote` promotes learners automatically.
 //! - `shedding` sends clients to the other members while this one can't serve them.
 //! - `backup_duty` decides which member takes the cluster's backups.
@@ -19,6 +20,7 @@ mod backup_duty;
 mod change;
 mod consistency;
 mod dial;
+mod digests;
 mod feature_level;
 mod follow;
 mod lag;
@@ -32,9 +34,11 @@ mod takeover_check;
 mod timeline;
 mod version;
 
+pub use backup_duty::BackupDuty;
 pub use change::{Change, Membership};
 pub use consistency::{ConsistencyChecker, run as compare};
 pub use dial::dial;
+pub use digests::DigestMismatch;
 pub use feature_level::run as raise_feature_level;
 pub use follow::run as follow;
 pub use leader::{CurrentLeader, LeaderLink};
@@ -42,6 +46,6 @@ pub use mixed::run as mixed;
 pub use probe::{Prober, run as probe};
 pub use promote::run as promote;
 pub use publish::{diverge, run as publish};
-pub use shedding::{offered_room, run as shed};
+pub use shedding::{own_fitness, run as shed};
 pub use takeover_check::run as check_takeover;
 pub use timeline::forced as forced_timeline;

@@ -4,24 +4,19 @@
 //! all others right away, so they notice immediately that it is back. If a member was removed and
 //! doesn't know that yet, it finds out from the responses to its probes.
 //!
-//! Each response contains the responder's state digest (a running checksum of its applied state) as
-//! of a log entry that both members have applied. If the two states diverge, the next probe
-//! therefore detects it.
+//! The prober acts on no answer itself. It passes them to the backup duty, the comparison of digests
+//! and the member's table of peers.
 
 use super::{
-    announce,
-    backup_duty::{BackupDuty, BackupStatus},
-    lag::Lag,
-    leader::LeaderLink,
+    announce, backup_duty::BackupDuty, digests::DigestMismatch, lag::Lag, leader::LeaderLink,
 };
-use crate::member::Member;
+use crate::member::{Fitness, Member, PeerState};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use sternpost_inspect::doctor::PeerStates;
 use sternpost_proto::internal::{self as pb, ProbeRequest, duties_client::DutiesClient};
 use sternpost_raft::peer::{MemberConnection, PeerError};
-use sternpost_storage::StateDigest;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until, timeout},
@@ -35,8 +30,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const INACTIVE_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A member that takes longer to answer counts as inactive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The retry delay when a member hasn't yet applied the entry whose digest was requested.
-const DIGEST_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The health of the other members.
 #[derive(Default)]
@@ -95,51 +88,53 @@ pub struct Prober {
     pub probes: Probes,
     /// The members' last responses, for `Inspect` reports.
     pub states: PeerStates,
-    /// Whether this member takes the cluster's backups.
-    pub backup_duty: BackupDuty,
+    backup_duty: Arc<BackupDuty>,
+    mismatch: Arc<DigestMismatch>,
     leader_link: Arc<LeaderLink>,
     links: Mutex<BTreeMap<u64, Link>>,
     /// Notified when the member list or a peer URL has changed.
     changed: Notify,
-    /// Notified when another member's state differs from this member's at the same log index.
-    differs: Notify,
 }
 
 /// Probes until the server stops.
 pub async fn run(prober: Arc<Prober>) {
-    loop {
-        let next = Instant::now() + PROBE_INTERVAL;
-        prober.probe_all().await;
-        while prober.wait_for_next_probe(next).await {
-            prober.probe_inactive().await;
+    let member = &prober.member;
+    let regularly = async {
+        loop {
+            let next = Instant::now() + PROBE_INTERVAL;
+            prober.probe_all().await;
+            while prober.wait_for_next_probe(next).await {
+                prober.probe_inactive().await;
+            }
         }
-    }
+    };
+    let on_demand = (member.peers).refresh(|| member.other_voters(), |id| prober.state_of(id));
+    tokio::join!(regularly, on_demand);
 }
 
 impl Prober {
     /// Creates a prober that hasn't probed any member yet.
-    pub fn new(member: Arc<Member>, leader_link: Arc<LeaderLink>) -> Self {
-        let takes_backups = !member.config.sternpost_backup_url.is_empty();
+    pub fn new(
+        member: Arc<Member>,
+        leader_link: Arc<LeaderLink>,
+        backup_duty: Arc<BackupDuty>,
+        mismatch: Arc<DigestMismatch>,
+    ) -> Self {
         Self {
             member,
             probes: Probes::default(),
             states: PeerStates::default(),
-            backup_duty: BackupDuty::new(takes_backups),
+            backup_duty,
+            mismatch,
             leader_link,
             links: Mutex::default(),
             changed: Notify::new(),
-            differs: Notify::new(),
         }
     }
 
     /// Requests an immediate probe, because the member list has changed.
     pub fn probe_soon(&self) {
         self.changed.notify_one();
-    }
-
-    /// Waits until a probe finds a member whose state differs.
-    pub async fn wait_for_mismatch(&self) {
-        self.differs.notified().await;
     }
 
     /// Wraps a message in a request that identifies this member as the caller.
@@ -162,51 +157,29 @@ impl Prober {
         answer.ok().map(tonic::Response::into_inner)
     }
 
-    /// Returns the index of the last entry applied on this member, and each member's state digest
-    /// at that index. A member is omitted if it doesn't answer in time or has no digest for that
-    /// index, because it is too far ahead or too far behind. The leader also omits a member that
-    /// hasn't accepted its log up to that index.
-    pub async fn digests(&self) -> Option<(u64, Vec<(u64, u32)>)> {
-        let own = self.member.node.reads().digest_at(u64::MAX)?;
-        let others = self.others().into_iter();
-        let asked = others.map(|(id, client)| async move {
-            let digest = timeout(PROBE_TIMEOUT, self.digest_of(id, client, own.index)).await;
-            Some((id, digest.ok()??))
-        });
-        let mut found = vec![(self.member.identity.member_id, own.digest)];
-        found.extend(join_all(asked).await.into_iter().flatten());
-        Some((own.index, found))
-    }
-
-    async fn digest_of(
-        &self,
-        id: u64,
-        mut client: DutiesClient<MemberConnection>,
-        index: u64,
-    ) -> Option<u32> {
-        loop {
-            // After a rollback of the voters, a member may have applied another entry at this
-            // index. It isn't corrupt, and exits once it gets the leader's entries.
-            let follower = self.member.node.progress().members.remove(&id);
-            let has_same_log = follower.is_none_or(|it| it.matched_index > index);
-            let state = self.ask(id, &mut client, Some(index)).await?.state?;
-            if state.index == index && has_same_log {
-                return Some(state.digest);
-            }
-            tokio::time::sleep(DIGEST_RETRY_INTERVAL).await;
+    /// Probes a member for the table of peers, unless it is inactive.
+    async fn state_of(&self, id: u64) -> Option<PeerState> {
+        let is_active = self.probes.is_active_for(id, Duration::ZERO);
+        let (_, mut client) = self
+            .others()
+            .into_iter()
+            .find(|it| it.0 == id && is_active)?;
+        if self.member.etcd_member(id).is_some() {
+            // etcd exits when it has no room.
+            let room_bytes = u64::MAX;
+            return Some(PeerState {
+                fitness: Fitness::Fit { room_bytes },
+                applied_index: 0,
+            });
         }
-    }
-
-    /// Compares another member's state digest with this member's at the same log index.
-    fn compare(&self, theirs: pb::StateDigest) {
-        let theirs = StateDigest {
-            index: theirs.index,
-            digest: theirs.digest,
-        };
-        let own = self.member.node.reads().digest_at(theirs.index);
-        if own.is_some_and(|own| own.index == theirs.index && own != theirs) {
-            self.differs.notify_one();
-        }
+        let limit = self.member.config.request_timeout() / 2;
+        let answer = timeout(limit, self.ask(id, &mut client, None))
+            .await
+            .ok()??;
+        Some(PeerState {
+            fitness: Fitness::from_field(answer.room_bytes),
+            applied_index: answer.applied_index,
+        })
     }
 
     /// Waits until the next probe is due. Returns true if only inactive members need a probe.
@@ -222,25 +195,9 @@ impl Prober {
 
     /// Probes all other members now.
     pub async fn probe_all(&self) {
-        self.assign_backup_duty();
+        self.backup_duty.assign(&self.member);
         let probes = self.others().into_iter();
         join_all(probes.map(|(id, client)| self.probe(id, client))).await;
-    }
-
-    /// On the leader, chooses the member that takes the backups.
-    pub fn assign_backup_duty(&self) {
-        let member = &self.member;
-        let leads = member.leadership.leading_term().is_some();
-        let leads_since = member.leadership.elected_at().filter(|_| leads);
-        let own = member.identity.member_id;
-        let progress = member.node.progress();
-        let view = member.node.reads().view();
-        let others = view.members().iter().map(|(id, _)| id.0);
-        let others: Vec<u64> = others.filter(|id| *id != own).collect();
-        let caught_up = others.iter().copied();
-        let caught_up: Vec<u64> = caught_up.filter(|id| progress.has_caught_up(*id)).collect();
-        let duty = &self.backup_duty;
-        duty.choose(own, leads_since, &caught_up, others.is_empty());
     }
 
     async fn probe_inactive(&self) {
@@ -343,17 +300,9 @@ impl Prober {
         }
         let active = answer.is_some();
         if let Some(answer) = answer {
-            let backups = BackupStatus {
-                capable: answer.can_take_backups,
-                is_active: answer.takes_backups,
-                is_failing: answer.backups_fail,
-                backed_up: answer.backed_up_index,
-                archivable_after: answer.archivable_after,
-                at: Instant::now(),
-            };
-            self.backup_duty.answered(id, backups);
+            self.backup_duty.answered(id, answer.into());
             if let Some(state) = answer.state {
-                self.compare(state);
+                self.mismatch.compare(self.member.node.reads(), state);
             }
         }
         if let Ok(Err(status)) = answered {

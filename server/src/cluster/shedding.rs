@@ -7,16 +7,12 @@
 //! A leader that can't read its data also transfers leadership. It may be unable to load the leases
 //! or to send a snapshot, and no other member can do that in its place.
 
-use super::Prober;
 use crate::{
     error::last_storage_fault,
-    member::{Member, Unfit},
+    member::{Fitness, Member, PeerState, Unfit},
 };
-use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use std::{future::ready, sync::Arc, time::Duration};
-use sternpost_proto::internal::{ProbeResponse, duties_client::DutiesClient};
-use sternpost_raft::peer::MemberConnection;
-use tokio::time::{Instant, sleep, timeout};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// The time between checks of this member's own state.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,45 +23,44 @@ const UNREADABLE_FOR: Duration = Duration::from_secs(60);
 /// A member that has applied nothing for this long asks how far the others are.
 const QUIET_FOR: Duration = Duration::from_secs(3);
 
-/// The room for puts that this member reports to the others: none if it can't serve.
-pub fn offered_room(member: &Member) -> u64 {
-    match member.shedding.is_active() || disk_trouble(member).is_some() {
-        true => 0,
-        false => member.node.space().room_bytes(),
+/// The fitness that this member reports to the others.
+pub fn own_fitness(member: &Member) -> Fitness {
+    let room_bytes = member.node.space().room_bytes();
+    match room_bytes == 0 || member.shedding.is_active() || disk_trouble(member).is_some() {
+        true => Fitness::Unfit,
+        false => Fitness::Fit { room_bytes },
     }
 }
 
 /// Runs until the server stops.
-pub async fn run(prober: Arc<Prober>) {
-    let member = &prober.member;
+pub async fn run(member: Arc<Member>) {
+    let member = &*member;
     let (mut reason, mut lag) = (None, Lag::at(0));
     loop {
         // At the edge of its space, a member would otherwise change its mind with each flush.
         let stays_full = reason == Some(Unfit::Full) && member.node.space().room_bytes() == 0;
         let trouble = disk_trouble(member).or(stays_full.then_some(Unfit::Full));
         reason = match trouble {
-            Some(_) if prober.others_have_room(1).await => {
+            Some(_) if member.others_have_room(1).await => {
                 lag.goal = None;
                 trouble
             }
-            _ => (lag.is_behind(&prober, reason.is_some()).await).then_some(Unfit::Behind),
+            _ => (lag.is_behind(member, reason.is_some()).await).then_some(Unfit::Behind),
         };
         member.shedding.set(reason);
         if trouble == Some(Unfit::Unreadable) && member.leadership.leading_term().is_some() {
-            hand_over(&prober).await;
+            hand_over(member).await;
         }
         sleep(CHECK_INTERVAL + trouble.or(reason).map_or(Duration::ZERO, |_| ASK_PAUSE)).await;
     }
 }
 
 /// Transfers leadership to a member that can serve, if there is one.
-async fn hand_over(prober: &Prober) {
-    let member = &prober.member;
-    let asked = prober.others().into_iter().map(|(id, client)| async move {
-        let answer = timeout(member.config.election_timeout, prober.state_of(id, client)).await;
-        (answer.ok()??.room_bytes > 0).then_some(id)
-    });
-    let fit: Vec<u64> = join_all(asked).await.into_iter().flatten().collect();
+async fn hand_over(member: &Member) {
+    let (voters, limit) = (member.other_voters(), member.config.election_timeout);
+    let is_fit = |it: &PeerState| it.fitness != Fitness::Unfit;
+    let fit = member.peers.select(&voters, voters.len(), limit, is_fit);
+    let fit: Vec<u64> = fit.await.into_iter().map(|(id, _)| id).collect();
     if !fit.is_empty()
         && let Err(error) = member.node.hand_over(&fit).await
     {
@@ -101,8 +96,7 @@ impl Lag {
 
     /// A member is behind once it has applied none of the others' entries for a request timeout, so a
     /// slow member that could still answer is not. If it sheds, it is behind until it has caught up.
-    async fn is_behind(&mut self, prober: &Prober, is_shedding: bool) -> bool {
-        let member = &prober.member;
+    async fn is_behind(&mut self, member: &Member, is_shedding: bool) -> bool {
         let applied = member.node.status().applied_index;
         let has_recovered = match is_shedding {
             true => self.goal.is_some_and(|goal| applied >= goal),
@@ -118,56 +112,9 @@ impl Lag {
             return is_shedding;
         }
         let was_behind = is_shedding || self.goal.is_some();
-        let ahead = prober.other_quorum(|it| it.applied_index > applied).await;
+        let ahead = member.other_quorum(|it| it.applied_index > applied).await;
         *self = Self::at(applied);
         self.goal = ahead.iter().flatten().map(|it| it.applied_index).min();
         was_behind && self.goal.is_some()
-    }
-}
-
-impl Prober {
-    /// Whether the cluster has a quorum with this much room, without this member.
-    pub async fn others_have_room(&self, bytes: u64) -> bool {
-        let quorum = self.other_quorum(|it| it.room_bytes >= bytes);
-        quorum.await.is_some()
-    }
-
-    async fn state_of(
-        &self,
-        id: u64,
-        mut client: DutiesClient<MemberConnection>,
-    ) -> Option<ProbeResponse> {
-        match self.member.etcd_member(id) {
-            // etcd exits when it has no room.
-            Some(_) => Some(ProbeResponse {
-                room_bytes: u64::MAX,
-                ..Default::default()
-            }),
-            None => self.ask(id, &mut client, None).await,
-        }
-    }
-
-    /// Probes the other voters. Returns the first answers that meet a condition, if they are a quorum.
-    async fn other_quorum(
-        &self,
-        condition: impl Fn(&ProbeResponse) -> bool,
-    ) -> Option<Vec<ProbeResponse>> {
-        let mut voters = self.member.node.members();
-        voters.retain(|it| it.is_voter);
-        let (quorum, mut others) = (voters.len() / 2 + 1, self.others());
-        others.retain(|(id, _)| {
-            voters.iter().any(|it| it.id == *id) && self.probes.is_active_for(*id, Duration::ZERO)
-        });
-        if others.len() < quorum {
-            return None;
-        }
-        let asked = FuturesUnordered::new();
-        for (id, client) in others {
-            asked.push(self.state_of(id, client));
-        }
-        let answers = asked.filter_map(|answer| ready(answer.filter(&condition)));
-        let limit = self.member.config.request_timeout() / 2;
-        let answers: Vec<_> = timeout(limit, answers.take(quorum).collect()).await.ok()?;
-        (answers.len() == quorum).then_some(answers)
     }
 }

@@ -3,6 +3,7 @@
 
 mod leadership;
 mod observe;
+mod peer_table;
 pub mod restart;
 mod role;
 mod shedding;
@@ -10,6 +11,7 @@ pub mod stop_signal;
 
 pub use leadership::LeadershipView;
 pub use observe::{NodeObserver, exit_fatally};
+pub use peer_table::{Fitness, PeerState, PeerTable};
 pub use role::MemberRole;
 pub use shedding::{Shedding, Unfit};
 
@@ -61,6 +63,8 @@ pub struct Member {
     pub role: Arc<MemberRole>,
     /// Whether clients are sent to other members.
     pub shedding: Shedding,
+    /// Whether the other voters can serve.
+    pub peers: PeerTable,
     /// The tokens of authenticated users.
     pub tokens: Arc<Tokens>,
     /// Cancelled when this member stops.
@@ -102,6 +106,7 @@ impl Member {
             memory: MemoryPool::new(config.memory().pool),
             role: member_role,
             shedding: Shedding::default(),
+            peers: PeerTable::default(),
             tokens,
             leadership: LeadershipView::new(identity.member_id, node.leadership()),
             stopping: CancellationToken::new(),
@@ -118,6 +123,35 @@ impl Member {
             true => self.node.reads().view().feature_level(),
             false => sternpost_storage::feature_level::supported(),
         }
+    }
+
+    /// The IDs of the other voters.
+    pub fn other_voters(&self) -> Vec<u64> {
+        let voters = self.node.members().into_iter().filter(|it| it.is_voter);
+        let others = voters.filter(|it| it.id != self.identity.member_id);
+        others.map(|it| it.id).collect()
+    }
+
+    /// Has the other voters probed. Returns the first answers that meet a condition, if they are a
+    /// quorum.
+    pub async fn other_quorum(
+        &self,
+        condition: impl Fn(&PeerState) -> bool,
+    ) -> Option<Vec<PeerState>> {
+        let voters = self.node.members().iter().filter(|it| it.is_voter).count();
+        let (quorum, others) = (voters / 2 + 1, self.other_voters());
+        if others.len() < quorum {
+            return None;
+        }
+        let limit = self.config.request_timeout() / 2;
+        let found = self.peers.select(&others, quorum, limit, condition).await;
+        (found.len() >= quorum).then(|| found.into_iter().map(|(_, it)| it).collect())
+    }
+
+    /// Whether the cluster has a quorum with this much room, without this member.
+    pub async fn others_have_room(&self, bytes: u64) -> bool {
+        let quorum = self.other_quorum(|it| it.fitness.has_room(bytes));
+        quorum.await.is_some()
     }
 
     /// Mixed mode, while other members may run etcd.

@@ -56,7 +56,7 @@ impl Duties for DutiesService {
         request: Request<pb::ProbeRequest>,
     ) -> Result<Response<pb::ProbeResponse>, Status> {
         let request = self.open(request)?;
-        let duty = &self.0.prober.backup_duty;
+        let duty = &self.0.backup_duty;
         let (can_take_backups, takes_backups) = duty.handle_probe(request.take_backups);
         let found = request
             .digest_at
@@ -71,7 +71,7 @@ impl Duties for DutiesService {
             takes_backups,
             backed_up_index: duty.backed_up(),
             feature_level: self.0.member.offered_level(),
-            room_bytes: crate::cluster::offered_room(&self.0.member),
+            room_bytes: crate::cluster::own_fitness(&self.0.member).to_field(),
             backups_fail: duty.is_failing(),
             archivable_after: self
                 .0

@@ -12,7 +12,7 @@
 //! gets the same error, but raises no alarm.
 
 use super::propose::Proposer;
-use crate::{actor::Actor, cluster::Prober, error::ApiError};
+use crate::{actor::Actor, error::ApiError};
 use futures_util::{FutureExt as _, future::select_ok};
 use std::sync::{
     Arc,
@@ -67,7 +67,6 @@ impl Limit {
 /// Keeps the store below its quota.
 pub struct Quota {
     pub(super) proposer: Arc<Proposer>,
-    prober: Arc<Prober>,
     limit: Limit,
     /// Whether a proposal that raises the alarm is in progress.
     raising: AtomicBool,
@@ -75,11 +74,10 @@ pub struct Quota {
 
 impl Quota {
     /// The quota from the flags.
-    pub fn new(proposer: Arc<Proposer>, prober: Arc<Prober>) -> Self {
+    pub fn new(proposer: Arc<Proposer>) -> Self {
         Self {
             limit: Limit(proposer.member.config.effective_quota_bytes()),
             proposer,
-            prober,
             raising: AtomicBool::new(false),
         }
     }
@@ -139,7 +137,7 @@ impl Quota {
     pub(super) async fn wait_until_fits(&self, growth: Growth) -> Result<(), ApiError> {
         let space = self.proposer.member.node.space();
         let room = growth.room_bytes() + Growth::Put(space.in_flight()).room_bytes();
-        let others = self.prober.others_have_room(room);
+        let others = self.proposer.member.others_have_room(room);
         let others = others.map(|has_room| has_room.then_some(()).ok_or(NoRoom));
         self.in_time(select_ok([
             space.wait_until_fits(growth).boxed(),
