@@ -127,7 +127,7 @@ errors! {
     ResponseTooLarge = ResourceExhausted, "etcdserver: the response is too large for the member's memory: request fewer keys, or raise --sternpost-memory-limit";
     NotWhileMixed = FailedPrecondition, "etcdserver: etcd members would apply this request differently, so it is refused until mixed mode has ended";
     PromoteAtLeader = FailedPrecondition, "etcdserver: the leader runs etcd, which accepts a forwarded promotion only with a token: send the request to the leader, or log in with a password";
-    LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, the second member must be added as a learner";
+    LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, a member that the quorum would depend on must be added as a learner";
     LimitsUnsupported = FailedPrecondition, "etcdserver: limits need feature level 2: upgrade all members, and remove --sternpost-keep-feature-level";
     LayeredRulesUnsupported = FailedPrecondition, "etcdserver: a second rule of this kind, client and prefix needs feature level 3: remove the first, or upgrade all members and remove --sternpost-keep-feature-level";
     TooManyRules = InvalidArgument, "etcdserver: the cluster has too many rules: remove some first";

@@ -10,7 +10,7 @@ use crate::{
     status::{NodeCounters, stopped},
     types::{
         EntryPayload, EtcdChange, Leadership, Membership, MembershipError, Node, StoredMembership,
-        TypeConfig,
+        Timing, TypeConfig,
         etcd_change::while_uncommitted,
         membership::{has_others, is_removed, joint_target},
     },
@@ -18,10 +18,11 @@ use crate::{
 };
 use bytes::Bytes;
 use openraft::{
-    ChangeMembers,
+    ChangeMembers, Instant as _,
     async_runtime::watch::WatchReceiver as _,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
     raft::{ChangeMembershipRequest, ClientWriteResponse, Precondition},
+    type_config::alias::InstantOf,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,9 +41,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
-    /// Add a member. Its name is unknown until the member publishes it. If the cluster has a single
-    /// voter, a member that is to become a voter joins as a non-voter and is promoted later. If it
-    /// were a voter at once, the cluster would have no quorum until the new member is running.
+    /// Add a member. Its name is unknown until the member publishes it. If the voters that
+    /// answer are no quorum of the enlarged cluster, a member that is to become a voter joins as a
+    /// non-voter and is promoted later. Otherwise only the new member could commit its addition, and
+    /// it can't start before that.
     Add {
         /// Its ID, which no member may have had before.
         id: u64,
@@ -150,8 +152,17 @@ impl Changer {
     ) -> Result<u64, MembershipError> {
         let stored = self.settled().await?;
         let (last, is_removed) = (stored.membership(), |id| is_removed(&self.reads, id));
+        let adds_voter = matches!(
+            change,
+            MembershipChange::Add {
+                learners_max: None,
+                ..
+            }
+        );
+        let defers_vote = adds_voter && !self.has_quorum_with_one_more(last).await;
+        let next = changed(change, last, is_removed, defers_vote);
         let Some(encoded) = etcd else {
-            let next = next(change, last, is_removed)?;
+            let next = next?;
             return self.write(change, &stored, next, EntryPayload::Blank).await;
         };
         let payload = EntryPayload::EtcdChange(Box::new(EtcdChange {
@@ -159,7 +170,7 @@ impl Changer {
             encoded: encoded.clone(),
             after: stored.log_id().map_or(0, |id| id.index),
         }));
-        match next(change, last, is_removed) {
+        match next {
             Ok(next) if next.get_node(&change.id()).is_some_and(|it| it.joining) => {
                 Err(MembershipError::LearnerFirst)
             }
@@ -174,6 +185,38 @@ impl Changer {
                 Err(error)
             }
         }
+    }
+
+    /// Whether the voters that answer a heartbeat now would be a quorum with a further, silent voter.
+    async fn has_quorum_with_one_more(&self, last: &Membership) -> bool {
+        let voters: Vec<u64> = last.voter_ids().collect();
+        let quorum = voters.len().div_ceil(2) + 1;
+        let (begun, mut metrics) = (InstantOf::<TypeConfig>::now(), self.raft.data_metrics());
+        if voters.len() < quorum || self.raft.trigger().heartbeat().await.is_err() {
+            return false;
+        }
+        let answered = async {
+            loop {
+                let answers = metrics
+                    .borrow_watched()
+                    .heartbeat
+                    .clone()
+                    .unwrap_or_default();
+                let asked_at = |id| answers.get(id).copied().flatten().map(|at| at.into_inner());
+                let answering = voters
+                    .iter()
+                    .filter(|id| **id == self.member || asked_at(*id) >= Some(begun));
+                if answering.count() >= quorum {
+                    return Some(());
+                }
+                metrics.changed().await.ok()?;
+            }
+        };
+        let timing = Timing::new(Duration::from_millis(
+            self.raft.config().election_timeout_max,
+        ));
+        let answered = tokio::time::timeout(timing.round(), answered).await;
+        answered == Ok(Some(()))
     }
 
     /// Appends the membership `next`, unless `last` has been replaced meanwhile.
@@ -295,16 +338,6 @@ fn outcome(written: Written) -> Result<u64, MembershipError> {
             | ChangeMembershipError::NodeMetadataChanged(_) => MembershipError::InFlight,
         },
     })
-}
-
-/// Computes the membership after `change`. If a sole voter adds a second one, that member starts
-/// without a vote.
-fn next(
-    change: &MembershipChange,
-    last: &Membership,
-    is_removed: impl Fn(u64) -> bool,
-) -> Result<Membership, MembershipError> {
-    changed(change, last, is_removed, last.voter_ids().count() == 1)
 }
 
 /// Computes the membership after `change` as etcd does: a new voter votes at once.

@@ -76,9 +76,9 @@ pub enum MembershipError {
     /// The change would remove the last voter.
     #[error("the last voter can't be removed")]
     LastVoter,
-    /// The cluster may have etcd members, and its only voter was asked to add a second one. That
-    /// change could be committed only by the new member, which can't start before it is committed.
-    #[error("the second voter must be added as a learner")]
+    /// The cluster may have etcd members, and too few voters answer to commit the addition of a
+    /// voter without that voter, which can't start before it is committed.
+    #[error("the voter must be added as a learner")]
     LearnerFirst,
     /// The change was proposed, but its outcome is unknown: it may still be committed.
     #[error("outcome unknown")]

@@ -23,7 +23,7 @@ fn last() -> StoredMembership {
 }
 
 fn after(change: MembershipChange) -> Result<Membership, MembershipError> {
-    next(&change, last().membership(), |id| id == 9)
+    next_as_etcd(&change, last().membership(), |id| id == 9)
 }
 
 fn add(id: u64, url: &str, learners_max: Option<u64>) -> MembershipChange {
@@ -56,10 +56,11 @@ fn members_are_added_as_voters_or_learners() {
 fn a_second_voter_joins_as_a_non_voter_until_promoted() {
     let single = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([node(1)]));
     let last = StoredMembership::new(Some(log_id(1, 4)), single.unwrap());
-    let joins = next(
+    let joins = changed(
         &add(4, "http://10.0.0.4:2380", None),
         last.membership(),
         |_| false,
+        true,
     )
     .unwrap();
     assert_eq!(voters(&joins), [1]);
@@ -68,14 +69,14 @@ fn a_second_voter_joins_as_a_non_voter_until_promoted() {
     // A member that joins as a voter does not count as a learner.
     let learner = add(5, "http://10.0.0.5:2380", Some(1));
     assert!(
-        !next(&learner, last.membership(), |_| false)
+        !changed(&learner, last.membership(), |_| false, true)
             .unwrap()
             .get_node(&5)
             .unwrap()
             .joining
     );
     let promote = MembershipChange::Promote { id: 4 };
-    let both = next(&promote, last.membership(), |_| false).unwrap();
+    let both = next_as_etcd(&promote, last.membership(), |_| false).unwrap();
     assert_eq!(voters(&both), [1, 4]);
     // openraft does not accept an entry that changes both a node's record and the set of voters.
     assert_eq!(both.get_node(&4), last.membership().get_node(&4));
@@ -116,7 +117,7 @@ fn a_removed_voter_does_not_remain_as_a_learner() {
     let alone = StoredMembership::new(None, without);
     let last = MembershipChange::Remove { id: 1 };
     assert_eq!(
-        next(&last, alone.membership(), |_| false),
+        next_as_etcd(&last, alone.membership(), |_| false),
         Err(MembershipError::LastVoter)
     );
 }
