@@ -5,7 +5,7 @@ use super::transport::{Incoming, PeerError};
 use crate::{
     apply::Raft,
     space::Space,
-    status::NodeCounters,
+    status::{NodeCounters, now_us},
     types::{Data, Leadership},
     wal::{AppendWindow, LogStore, has_space_for},
 };
@@ -13,8 +13,11 @@ use futures_util::{
     StreamExt as _,
     stream::{self, FuturesUnordered},
 };
-use openraft::{errors::ClientWriteError, raft::WriteOption};
-use std::{future::Future, pin::Pin, sync::Arc};
+use openraft::{
+    Instant as _, async_runtime::watch::WatchReceiver as _, errors::ClientWriteError,
+    raft::WriteOption,
+};
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use sternpost_proto::decoded_command_bytes;
 use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
 use sternpost_proto::internal::{
@@ -40,6 +43,32 @@ pub(super) struct ProposalContext {
     pub(super) window: AppendWindow,
     pub(super) counters: Arc<NodeCounters>,
     pub(super) leadership: watch::Receiver<Leadership>,
+}
+
+impl ProposalContext {
+    /// Waits until openraft's lease is valid, for as long as a lease lasts.
+    ///
+    /// If a round trip takes more than half of the lease, the lease lapses between two answers to
+    /// heartbeats, and openraft refuses proposals meanwhile. The follower's next attempt would come a
+    /// round trip later, in the next lapse.
+    async fn wait_for_lease(&self) {
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
+        let age = |at_us| Duration::from_micros(now_us().saturating_sub(at_us));
+        if (self.counters.confirmed_us()).is_some_and(|at_us| age(at_us) < lease / 2) {
+            return;
+        }
+        let mut metrics = self.raft.data_metrics();
+        let renewed = async {
+            loop {
+                let acked = metrics.borrow_watched().last_quorum_acked;
+                if acked.is_none_or(|at| at.elapsed() < lease) || metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        // Boxed, so that this rare case doesn't enlarge the future of every batch.
+        let _ = Box::pin(tokio::time::timeout(lease, renewed)).await;
+    }
 }
 
 /// A stream of proposals from one follower.
@@ -150,6 +179,7 @@ async fn propose(
         return refusals;
     }
     let _permit = context.window.reserve(&commands, &context.log).await;
+    context.wait_for_lease().await;
     let written = context
         .raft
         .client_write_many(commands, WriteOption::default());
