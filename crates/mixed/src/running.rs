@@ -11,7 +11,7 @@ use crate::{
     metrics::Metrics,
     mode::{self, Other},
     network::Network,
-    outbound::EtcdMember,
+    outbound::{EtcdMember, pace},
 };
 use axum::Router;
 use parking_lot::Mutex;
@@ -154,7 +154,13 @@ impl Mixed {
             let decided = stage.wait_for(|stage| *stage != Stage::Undecided);
             let is_mixed = decided.await.is_ok_and(|it| *it != Stage::Native);
             if is_mixed {
-                tokio::join!(exchange(&own), follower, own.propose_after_snapshots());
+                let pacing = pace(own.link.clone(), &own.local.node);
+                tokio::join!(
+                    exchange(&own),
+                    follower,
+                    own.propose_after_snapshots(),
+                    pacing
+                );
             }
         };
         let closed = link.closed.clone();

@@ -213,6 +213,12 @@ impl RaftNode {
         self.inner.context.transport.is_mixed()
     }
 
+    /// Delays the proposals that this member would append as the leader, until the result is
+    /// dropped. Each of them waits for a fraction of a second at most.
+    pub fn hold_proposals(&self) -> impl Send + use<> {
+        self.inner.context.window.hold()
+    }
+
     /// Whether this member is the leader and the only member. Then no other member can have
     /// acknowledged a write that is not applied here.
     pub fn is_alone(&self) -> bool {

@@ -7,8 +7,8 @@
 
 use super::store::{LogStore, SEGMENT_BYTES};
 use crate::{status::NodeCounters, types::Data};
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// The maximum size of the commands in one append, unless it has a single command.
 pub(crate) const APPEND_BYTES_MAX: usize = SEGMENT_BYTES as usize / 2;
@@ -23,21 +23,36 @@ const WINDOW_BYTES: u32 = SEGMENT_BYTES as u32 / 16 * 15;
 /// An upper bound on what the log stores with each command.
 const RECORD_OVERHEAD: usize = 128;
 
+/// A hold delays each append by at most this time, so that it can't stop the cluster.
+const HOLD_MAX: Duration = Duration::from_millis(250);
+
 // The largest append fits into the window, and the window into a segment.
 const _: () = assert!(APPEND_BYTES_MAX <= WINDOW_BYTES as usize);
 const _: () = assert!(WINDOW_BYTES as usize <= FITTING_BYTES_MAX);
 
 /// Limits the uncommitted entries of a leader. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct AppendWindow(Arc<Semaphore>);
+pub(crate) struct AppendWindow {
+    bytes: Arc<Semaphore>,
+    /// Has a receiver for each hold.
+    holds: watch::Sender<()>,
+}
 
 impl Default for AppendWindow {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(WINDOW_BYTES as usize)))
+        Self {
+            bytes: Arc::new(Semaphore::new(WINDOW_BYTES as usize)),
+            holds: watch::Sender::default(),
+        }
     }
 }
 
 impl AppendWindow {
+    /// Delays new appends until the result is dropped, but none for longer than [`HOLD_MAX`].
+    pub(crate) fn hold(&self) -> watch::Receiver<()> {
+        self.holds.subscribe()
+    }
+
     /// Waits until `commands` fit into the window and into `log`. The caller keeps the permit until
     /// they are applied or discarded.
     pub(crate) fn reserve(
@@ -49,8 +64,13 @@ impl AppendWindow {
             .iter()
             .map(|data| data.encoded().len() + RECORD_OVERHEAD);
         let bytes = sizes.sum::<usize>().min(WINDOW_BYTES as usize);
-        let (window, log) = (self.0.clone(), log.clone());
+        let (window, log) = (self.bytes.clone(), log.clone());
+        let holds = (!self.holds.is_closed()).then(|| self.holds.clone());
         async move {
+            if let Some(holds) = holds {
+                // Boxed, so that this rare case doesn't enlarge the future of every append.
+                let _ = Box::pin(tokio::time::timeout(HOLD_MAX, holds.closed())).await;
+            }
             let permit = window.clone().acquire_many_owned(bytes as u32).await;
             // The other holders of permits may not have reached the log yet.
             let taken = WINDOW_BYTES as usize - window.available_permits();
