@@ -21,6 +21,7 @@ mod member;
 mod memory;
 mod peer;
 mod read;
+mod recovery;
 mod reference;
 mod rpc;
 mod serve;

@@ -1,7 +1,6 @@
 //! `--check-config`: runs all startup checks that need neither a socket nor the data directory.
 
-use super::initial_data::InitialData;
-use crate::{api::RootPassword, backup::BackupPlan};
+use crate::{api::RootPassword, backup::BackupPlan, recovery::InitialData};
 use anyhow::anyhow;
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf, time::UNIX_EPOCH};
 use sternpost_auth::Tokens;

@@ -3,22 +3,19 @@
 //! 1. Load the configuration and start the log.
 //! 2. Open certificates and keys, and bind all sockets, so that most errors appear before any
 //!    data is touched.
-//! 3. Open the data directory and the node (`bootstrap`), then start the services.
+//! 3. Decide how the member starts (`start`). Open the node, then start the services.
 //! 4. Serve peers and metrics while the member catches up. Start serving clients once the member
 //!    has published its name and URLs in the cluster.
 //! 5. On SIGTERM, SIGINT or removal from the cluster, let requests in flight finish, then stop the
 //!    services, the node and the peer connections.
 
-mod archive;
 mod check;
-mod initial_data;
 mod join;
 mod node;
-mod raise_revision;
 mod report;
 mod signals;
 mod sockets;
-mod staged_restore;
+mod start;
 mod startup;
 
 use crate::{
@@ -34,11 +31,12 @@ use anyhow::anyhow;
 use join::AutoJoin;
 use signals::Signals;
 use sockets::{ListenerServices, Sockets};
+use start::{Decided, Starter};
 use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
 use sternpost_auth::Tokens;
 use sternpost_autojoin::{Restart, Supervisor};
 use sternpost_config::{Config, EarlyExit, Loaded, LogFormat};
-use sternpost_datadir::bootstrap::{self, DataDir};
+use sternpost_datadir::bootstrap;
 use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
@@ -184,7 +182,7 @@ fn lock_memory(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Runs the server until it ends, and returns the reason.
-fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
+fn serve(config: Config) -> anyhow::Result<ExitReason> {
     let tls = Tls::open(&config)?;
     let tokens = Tokens::load(&config)?;
     BackupPlan::new(&config)?;
@@ -192,34 +190,36 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     let metrics = Metrics::new(config.metrics);
     let audit = open_audit_log(&config, &metrics)?;
     tls.expiries.iter().for_each(|gauge| metrics.add(gauge));
-    let mut join = match AutoJoin::start(&config, &tls, &metrics)? {
-        ControlFlow::Continue(join) => join,
-        ControlFlow::Break(signal) => return Ok(ExitReason::Signal(signal)),
-    };
-    let sockets = Sockets::bind(&config, &tls)?;
-    let dir = DataDir::open(&config)?;
-    bootstrap::discover(&mut config, &dir)?;
-    let routes = join.as_ref().map(|join| join.routes.clone());
-    let peers = node::Peers::new(&config, &metrics, &tls, routes);
-    report::starting(&config, &dir);
     tracing::info!(bytes = config.memory().limit, "memory limit");
     allocator::fit_into(config.memory().limit);
-    start_telemetry(&config);
+    let join = AutoJoin::new(&config, &metrics);
+    let routes = join.as_ref().map(|join| join.routes.clone());
+    let peers = node::Peers::new(&config, &metrics, &tls, routes);
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
-    join.iter().try_for_each(|join| join.prepare(&dir))?;
-    let open = |config: &Config| peers.open(None, (config, &dir), &metrics, observer.clone());
-    if raise_revision::if_requested(&config, &dir, |it| Ok(open(it)?.0))? {
-        // The member is the only one now, and has begun its timeline.
-        config.force_new_cluster = false;
-        join.iter_mut().for_each(|join| join.is_recovered = true);
-    }
-    let bootstrap = join.as_mut().and_then(|join| join.bootstrap.take());
+    let starter = Starter {
+        tls: &tls,
+        metrics: &metrics,
+        peers: &peers,
+        observer: &observer,
+        join: join.as_ref(),
+    };
+    let Decided {
+        start,
+        config,
+        dir,
+        sockets,
+        signals,
+    } = match starter.decide(config)? {
+        ControlFlow::Continue(decided) => decided,
+        ControlFlow::Break(signal) => return Ok(ExitReason::Signal(signal)),
+    };
+    start_telemetry(&config);
+    let bootstrap = start.bootstrap(&config);
     let opened = peers.open(bootstrap, (&config, &dir), &metrics, observer.clone());
     let (node, mixed) = opened.inspect_err(|_| observer.replace_older_copy())?;
     report::constants(&metrics, &config, node.identity());
-    let signals = join.as_mut().and_then(|join| join.signals.take());
-    let supervisor = join.map(|join| join.supervisor(&config, &node, &tls));
+    let supervisor = join.map(|join| join.supervisor(&config, &start, &node, &tls));
     if let Some(supervisor) = &supervisor {
         role.readiness.get_or_init(|| supervisor.readiness.clone());
     }

@@ -36,21 +36,21 @@ impl Peers {
         }
     }
 
-    /// Opens the node, and starts mixed mode if other members may run etcd. `given` is the identity
-    /// from automatic membership.
+    /// Finds the identity of a member without data, from its flags and the other members.
+    pub fn identify(&self, config: &Config, dir: &DataDir) -> anyhow::Result<Bootstrap> {
+        let ask_etcd =
+            |urls: &[String]| super::runtime()?.block_on(ask_for_members(&self.http1, urls));
+        bootstrap::identify(config, dir, &self.grpc, &ask_etcd)
+    }
+
+    /// Opens the node, and starts mixed mode if other members may run etcd.
     pub fn open(
         &self,
-        given: Option<Bootstrap>,
+        bootstrap: Bootstrap,
         (config, dir): (&Config, &DataDir),
         metrics: &Metrics,
         observer: Arc<dyn Observer>,
     ) -> anyhow::Result<(RaftNode, Option<Arc<Mixed>>)> {
-        let ask_etcd =
-            |urls: &[String]| super::runtime()?.block_on(ask_for_members(&self.http1, urls));
-        let bootstrap = given.map_or_else(
-            || bootstrap::identify(config, dir, &self.grpc, &ask_etcd),
-            Ok,
-        )?;
         let open = |transport| bootstrap::open_node(bootstrap, config, dir, observer, transport);
         let network = Network::open(
             config,

@@ -5,7 +5,8 @@
 //! - The directory has a log: restart. The log contains the members and their IDs, so the initial
 //!   cluster flags have no effect.
 //! - The directory is empty, with `--initial-cluster-state=new`: bootstrap a cluster. All initial
-//!   members derive the same IDs and the same first log entry from their flags.
+//!   members derive the same IDs and the same first log entry from their flags. They refuse if a
+//!   listed member answers with the data of another cluster.
 //! - The directory is empty, with `existing`: join a running cluster. The member asks the listed
 //!   members for its ID.
 //! - The directory holds etcd's data: take the data over, then continue as for a restart.
@@ -31,6 +32,7 @@ mod vacant;
 pub use data_dir::DataDir;
 pub use discovery::{client_urls, discover};
 pub use etcd::unlock_etcd;
+pub use first::restart;
 pub use ids::added_member_id;
 pub use member_list::AskEtcd;
 pub use mixed::prepare_mixed;
@@ -61,7 +63,7 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     }
 }
 
-/// Decides how the member starts. `members` is the transport to the other members. If a joining
+/// Finds the identity of a member without data. `members` is the transport to the other members. If a joining
 /// member finds etcd at their peer URLs, it calls `ask_etcd` with those URLs for the member list.
 /// On failure, returns a one-sentence message.
 pub fn identify(
@@ -71,7 +73,6 @@ pub fn identify(
     ask_etcd: AskEtcd<'_>,
 ) -> anyhow::Result<Bootstrap> {
     match config.initial_cluster_state {
-        _ if dir.initialized => Ok(first::restart(config)),
         ClusterState::New => first::new_cluster(config, members, ask_etcd),
         ClusterState::Existing => {
             let joined = join::existing_cluster(config, members, ask_etcd);

@@ -14,6 +14,7 @@ use sternpost_datadir::bootstrap::DataDir;
 use sternpost_process::descriptors;
 use sternpost_raft::{RaftNode, Stores, purge_log};
 use sternpost_storage::{Importer, StorageOptions};
+use tokio::runtime::Builder;
 
 /// How often to check whether the log is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -42,7 +43,8 @@ pub fn if_requested(
     })?;
     // Not before: after a failed attempt, a start without the flags would remove all other members.
     restart::request_recovery(&dir.member, known).map_err(|error| failed(&error))?;
-    super::runtime()?.block_on(apply_log_and_stop(&node));
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime?.block_on(apply_log_and_stop(&node));
     let view = node.reads().view();
     let lineage = cluster::forced_timeline(&view, node.identity().cluster_id);
     let (applied, before) = (view.applied().unwrap_or_default(), view.revision());
