@@ -23,7 +23,7 @@ use crate::{
     api::RootPassword,
     audit::Audit,
     backup::BackupPlan,
-    member::{Member, MemberRole, NodeObserver, restart, stop_signal},
+    member::{Member, MemberRole, NodeObserver, exit_fatally, restart, stop_signal},
     services::Services,
     transport::{Limits, PeerListeners, Transport, default_host},
 };
@@ -36,7 +36,7 @@ use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
 use sternpost_auth::Tokens;
 use sternpost_autojoin::{Restart, Supervisor};
 use sternpost_config::{Config, EarlyExit, Loaded, LogFormat};
-use sternpost_datadir::bootstrap;
+use sternpost_datadir::bootstrap::{self, PresenceCheck};
 use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
@@ -218,6 +218,7 @@ fn serve(config: Config) -> anyhow::Result<ExitReason> {
     let bootstrap = start.bootstrap(&config);
     let opened = peers.open(bootstrap, (&config, &dir), &metrics, observer.clone());
     let (node, mixed) = opened.inspect_err(|_| observer.replace_older_copy())?;
+    let presence = PresenceCheck::start(&dir, |text| exit_fatally(text))?;
     report::constants(&metrics, &config, node.identity());
     let supervisor = join.map(|join| join.supervisor(&config, &start, &node, &tls));
     if let Some(supervisor) = &supervisor {
@@ -228,7 +229,7 @@ fn serve(config: Config) -> anyhow::Result<ExitReason> {
         let services = Services::start(config, (node, mixed), metrics, role, tokens, peers.grpc);
         run_member(services, sockets, audit, supervisor, root_password, signals).await
     });
-    drop(dir);
+    drop((presence, dir));
     traces::stop();
     ended.map_err(anyhow::Error::from)
 }

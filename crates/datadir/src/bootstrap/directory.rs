@@ -82,9 +82,13 @@ fn restrict_access(dir: &Path) -> io::Result<()> {
 
 /// Whether a file belongs to the raft log, as a numbered segment or as the spare segment.
 fn is_log_file(name: &str) -> bool {
-    let stem = name.strip_suffix(".log");
+    name == "spare.log" || is_segment(name)
+}
+
+/// Whether a file is a numbered segment of the raft log.
+pub(super) fn is_segment(name: &str) -> bool {
     let is_number = |stem: &str| stem.len() == 16 && stem.bytes().all(|b| b.is_ascii_hexdigit());
-    stem.is_some_and(|stem| stem == "spare" || is_number(stem))
+    name.strip_suffix(".log").is_some_and(is_number)
 }
 
 /// Whether a file is one of etcd's log segments, one of its snapshots, or its database. etcd
