@@ -60,6 +60,11 @@ pub fn store(member: &Path) -> PathBuf {
     member.join("state")
 }
 
+/// The file in a store that names the member and the cluster of its raft log.
+pub fn owner(store: &Path) -> PathBuf {
+    store.join("OWNER")
+}
+
 /// The file that a process locks while it uses the data.
 pub fn lock(member: &Path) -> PathBuf {
     member.join("lock")

@@ -1,4 +1,4 @@
-//! Opens the newest store and checks that the log continues it without a gap.
+//! Opens the newest store and checks that the log is its own and continues it without a gap.
 //!
 //! The log must start no later than the entry after the last applied one, and must not end before
 //! the last applied entry. There is one exception: a crash may have happened after a snapshot was
@@ -34,9 +34,17 @@ pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<Opened
         ..options.storage.clone()
     };
     let machine = StateMachine::open(&storage)?;
+    let identity = options.bootstrap.identity();
+    if machine.applied().is_some() {
+        stores.check_owner(&options.wal_dir, identity)?;
+    }
     // The store's rename must be durable before the log is purged up to the store's applied entry.
     stores.sync_dir().map_err(io)?;
     let range = check_continuity(&machine, log, &options.wal_dir, &storage.path)?;
+    // A member must start on a full disk too.
+    if let Err(error) = stores.set_owner(identity) {
+        tracing::warn!(%error, "can't record which raft log the store belongs to");
+    }
     // Older stores and segments are removed only after the newest store has been opened and checked.
     stores.clean_up().map_err(io)?;
     log.remove_leftovers().map_err(io)?;

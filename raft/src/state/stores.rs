@@ -4,6 +4,8 @@
 //! ... A store gets such a name only once it is complete and durable. So the highest number is the
 //! current store, and lower ones are leftovers. A crash at any point leaves a complete store.
 
+mod owner;
+
 use std::{
     fs,
     io::{self, ErrorKind},
@@ -69,6 +71,7 @@ impl Stores {
     pub(crate) fn place(&self, copy: &Path) -> io::Result<PathBuf> {
         let next = self.numbers()?.last().map_or(0, |highest| highest + 1);
         let path = self.path(next);
+        self.pass_owner_on(copy);
         failpoint!("snapBeforeRename");
         fs::rename(copy, &path)?;
         failpoint!("snapAfterRename");

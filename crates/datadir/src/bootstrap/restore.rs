@@ -14,7 +14,7 @@ use anyhow::bail;
 use std::{fs, io, path::Path};
 use sternpost_config::Config;
 use sternpost_process::descriptors;
-use sternpost_raft::{Identity, InitialCluster};
+use sternpost_raft::{Identity, InitialCluster, Stores};
 use sternpost_storage::{Compression, Importer, StorageOptions, layout};
 
 /// The directory for temporary files.
@@ -63,6 +63,8 @@ fn build(
     layout::remove_dir(&scratch).map_err(|error| path_error(&scratch, &error))?;
     let digest = store.finish(compactions, InitialCluster::APPLIED, &origin.membership());
     identity.cluster_id = restored_cluster_id(identity.cluster_id, digest?);
+    let owned = Stores::new(&state).set_owner(identity);
+    owned.map_err(|error| path_error(&state, &error))?;
     let wal = layout::log(staging, Some(&config.wal_dir));
     make_dir(&wal)?;
     origin.make_log(&wal, identity)?;
