@@ -336,9 +336,14 @@ async fn a_member_that_was_not_restored_stays_outside() {
     let plan = Plan::new(Kind::Sternpost, 3).without_fsync();
     let mut cluster = plan.prepare();
     restore(&cluster, 0..2, &file, &[]);
-    for nth in 0..3 {
-        cluster.spawn(nth);
-    }
+    // It would refuse to start if the others answered already.
+    cluster.spawn(2);
+    wait::until("the empty member runs", LIMIT, || {
+        let text = cluster.member(2).log_text();
+        text.contains("serving peer traffic").then_some(())
+    });
+    cluster.spawn(0);
+    cluster.spawn(1);
     cluster.wait_healthy(0);
     cluster.wait_healthy(1);
     wait::until("the reason is logged", LIMIT, || {

@@ -12,7 +12,7 @@ use super::{
 use anyhow::{anyhow, bail};
 use std::time::Duration;
 use sternpost_config::{Config, Url, join_urls, names, urls_of};
-use sternpost_proto::internal::Node;
+use sternpost_proto::internal::{MembersResponse, Node};
 use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 
 /// How long to wait for responses from members that are already running, as in etcd.
@@ -47,26 +47,21 @@ pub(super) fn initial_identity(config: &Config) -> anyhow::Result<(Identity, Vec
     Ok((identity, members))
 }
 
-/// Checks the flags, and asks the other members whether this member has been started before. If it
-/// has, its empty data directory means that it has lost its data, and the start is refused.
+/// Checks the flags, and asks the other members for their cluster. The start is refused unless each
+/// member that answers with data is still waiting for this one's first start.
 pub fn new_cluster(
     config: &Config,
     transport: &GrpcTransport,
     ask_etcd: AskEtcd<'_>,
 ) -> anyhow::Result<Bootstrap> {
     let (identity, members) = initial_identity(config)?;
-    let own = identity.member_id;
     let others: Vec<String> = peer_urls_of_others(config, &members);
     let (mut running, errors) = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
     if errors.iter().any(member_list::may_be_etcd) {
         running.extend(ask_etcd(&others)?);
     }
-    let known = running.iter().flat_map(|cluster| &cluster.members);
-    let mut started = known
-        .filter_map(|member| member.node.as_ref())
-        .filter(|node| node.id == own && !node.client_urls.is_empty());
-    if started.next().is_some() {
-        return Err(already_started(config, own));
+    for cluster in &running {
+        check_awaited(config, identity, cluster)?;
     }
     let mut members = nodes(&members);
     if !config.discovery_srv.is_empty() {
@@ -76,6 +71,31 @@ pub fn new_cluster(
         members.iter_mut().for_each(|member| member.name.clear());
     }
     Ok(Bootstrap::New { identity, members })
+}
+
+/// Fails unless a running cluster is the one that the flags describe, and has never seen this member.
+/// Otherwise a majority of empty members would found a second cluster, without data or authentication.
+fn check_awaited(config: &Config, own: Identity, cluster: &MembersResponse) -> anyhow::Result<()> {
+    let nodes = || cluster.members.iter().filter_map(|it| it.node.as_ref());
+    let is_same_cluster = cluster.cluster_id == own.cluster_id;
+    match nodes().find(|node| node.id == own.member_id) {
+        Some(node) if !node.client_urls.is_empty() => Err(already_started(config, node.id)),
+        Some(_) if is_same_cluster => Ok(()),
+        _ => {
+            let urls: Vec<&str> = nodes()
+                .flat_map(|it| &it.peer_urls)
+                .map(String::as_str)
+                .collect();
+            bail!(
+                "can't bootstrap a new cluster in {}, because a member in --initial-cluster has the data of cluster \
+                 {:x} ({}): to join that cluster, run `etcdctl member add` unless it lists this member already, and \
+                 set --initial-cluster-state=existing; to give it up, stop its members and move their data away",
+                config.data_dir.display(),
+                cluster.cluster_id,
+                urls.join(",")
+            )
+        }
+    }
 }
 
 /// The error for a member that has lost its data. Such a member must not vote under its old ID,
@@ -240,6 +260,36 @@ mod tests {
         for (config, expected) in table {
             assert_eq!(refusal(&config), expected);
         }
+    }
+
+    #[test]
+    fn only_a_cluster_that_awaits_this_member_lets_it_bootstrap() {
+        let own = Identity {
+            member_id: 1,
+            cluster_id: 7,
+        };
+        let answer = |cluster_id, id, client_urls: &[&str]| {
+            let node = Node {
+                id,
+                client_urls: client_urls.iter().map(|url| (*url).to_owned()).collect(),
+                ..Node::default()
+            };
+            let cluster = MembersResponse {
+                cluster_id,
+                members: vec![sternpost_proto::internal::ClusterMember {
+                    node: Some(node),
+                    is_learner: false,
+                }],
+                ..MembersResponse::default()
+            };
+            check_awaited(&Config::default(), own, &cluster).map_err(|error| error.to_string())
+        };
+        assert_eq!(answer(7, 1, &[]), Ok(()));
+        let lost = answer(7, 1, &["http://127.0.0.1:1"]).unwrap_err();
+        assert!(lost.contains("has already been bootstrapped"), "{lost}");
+        let (restored, forced) = (answer(8, 1, &[]), answer(7, 2, &[]));
+        assert!(restored.unwrap_err().contains("the data of cluster 8"));
+        assert!(forced.unwrap_err().contains("the data of cluster 7"));
     }
 
     #[test]
