@@ -1,6 +1,7 @@
 //! Compiles the rate limiter, the listeners and the functions that RocksDB's C interface lacks.
 
-const SOURCES: [&str; 3] = [
+const SOURCES: [&str; 4] = [
+    "src/backend/checksums.cc",
     "src/backend/disk_rate.cc",
     "src/backend/rocks/files.cc",
     "src/backend/rocks/incomplete_blobs.cc",

@@ -22,7 +22,10 @@ use std::{
     path::Path,
 };
 
-pub use crate::install::{prepare, prepare_imported};
+pub use crate::{
+    backend::verify_file,
+    install::{prepare, prepare_imported},
+};
 
 /// The maximum number of files. SST files are 16 MiB each, so this is enough for a terabyte.
 const FILES_MAX: usize = 65_536;

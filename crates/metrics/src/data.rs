@@ -50,7 +50,7 @@ families! {
         scrub_bytes: gauge("sternpost_scrub_bytes");
         /// Completed scrubs, each of which re-reads all data.
         scrub_rounds: counter("sternpost_scrub_rounds_total");
-        /// Instances of damaged data that scrubs have found.
+        /// Instances of damaged data that scrubs or outgoing snapshots have found.
         scrub_damages: counter("sternpost_scrub_damages_total");
         /// The same as sternpost_scrub_bytes, for dashboards of earlier versions.
         patrol_bytes: gauge("sternpost_patrol_bytes");

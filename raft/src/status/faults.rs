@@ -90,6 +90,10 @@ impl Observer for FaultReporter {
         self.observer.snapshot_transfer_ended(direction, took);
     }
 
+    fn store_damaged(&self, text: &str) {
+        self.observer.store_damaged(text);
+    }
+
     fn take_has_waiters(&self) -> bool {
         self.observer.take_has_waiters()
     }

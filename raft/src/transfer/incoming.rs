@@ -11,7 +11,7 @@ use std::{
 };
 use sternpost_proto::internal::{self as pb, SnapshotProgress, snapshot_progress::Step};
 use sternpost_storage::layout;
-use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, snapshot};
+use sternpost_storage::{Fault, SnapshotFile, StoreSummary, failpoint, snapshot};
 use tokio::sync::mpsc;
 
 /// The maximum size of a file chunk.
@@ -201,6 +201,7 @@ impl IncomingState {
                     file.name
                 )));
             }
+            verify_content(&path)?;
             received.complete = true;
             self.sync_last_file()?;
             self.unsynced = Some(Unsynced::start(open, path));
@@ -231,6 +232,20 @@ impl IncomingState {
             .and_then(|()| snapshot::prepare(&received_snapshot.dir, &received_snapshot.state))
             .map_err(io::Error::other)?;
         Ok(received_snapshot)
+    }
+}
+
+/// Removes a complete file unless it matches RocksDB's own checksums. A leader of an earlier version
+/// sends its files without that check.
+fn verify_content(path: &Path) -> io::Result<()> {
+    match snapshot::verify_file(path) {
+        Err(Fault::DamagedFiles(text)) => {
+            fs::remove_file(path)?;
+            Err(invalid(format!(
+                "the leader has sent a damaged file ({text}): move the leadership to another member, and replace that one"
+            )))
+        }
+        verified => verified.map_err(io::Error::other),
     }
 }
 

@@ -1,5 +1,8 @@
 //! The sender's file I/O: copies the store, and streams the parts that the receiver lacks. The
 //! functions are blocking, and are paced to protect the leader's own writes.
+//!
+//! A file is completed only if it matches RocksDB's own checksums. So a leader finds its damage
+//! itself, and passes it on to no version of the receiver.
 
 use crate::state::{LogPin, Snapshots};
 use std::{
@@ -13,7 +16,7 @@ use sternpost_proto::internal::{
     self as pb, SnapshotChunk, SnapshotPart, SnapshotUpload, snapshot_upload::Part,
 };
 use sternpost_storage::layout;
-use sternpost_storage::{Checkpoint, DiskPace, Job, failpoint, snapshot};
+use sternpost_storage::{Checkpoint, DiskPace, Fault, Job, failpoint, snapshot};
 use tokio::sync::{mpsc, oneshot};
 
 /// The size of a file chunk: small enough not to delay other messages for long, and large enough to
@@ -58,21 +61,38 @@ fn gone<T>(_: T) -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the transfer was aborted")
 }
 
+/// Converts a fault of this member's store. Only damage becomes `InvalidData`.
+fn store_error(fault: Fault) -> io::Error {
+    match fault {
+        Fault::DamagedFiles(text) => io::Error::new(io::ErrorKind::InvalidData, text),
+        other => io::Error::other(other),
+    }
+}
+
 impl Upload {
     /// Copies the store and sends its files. This call blocks, and returns early if the receiver
     /// stops accepting chunks.
-    ///
+    pub(super) fn run(self) -> io::Result<()> {
+        let observer = self.snapshots.observer();
+        self.send_store().inspect_err(|error| {
+            if error.kind() == io::ErrorKind::InvalidData || error.raw_os_error() == Some(libc::EIO)
+            {
+                observer.store_damaged(&error.to_string());
+            }
+        })
+    }
+
     /// If the log entries that follow the snapshot have been purged, the receiver does not install
     /// the snapshot, because it would need another one at once. The receiver still keeps the files,
     /// because most of them are also part of the next snapshot.
-    pub(super) fn run(self) -> io::Result<()> {
+    fn send_store(self) -> io::Result<()> {
         let begun = Instant::now();
         let copy = TempCheckpoint {
             dir: self.snapshots.outgoing(),
         };
         layout::make_dir(&self.snapshots.stores.outgoing())?;
         let checkpoint = self.snapshots.flusher.checkpoint(&copy.dir);
-        let checkpoint = checkpoint.map_err(io::Error::other)?;
+        let checkpoint = checkpoint.map_err(store_error)?;
         let total: u64 = checkpoint.files.iter().map(|file| file.bytes).sum();
         let applied = checkpoint.state.applied;
         tracing::info!(
@@ -161,6 +181,10 @@ impl ChunkSender {
                 .read_to_end(&mut data)?;
             crc = crc32c::crc32c_append(crc, &data);
             let last = got < CHUNK_BYTES;
+            if last {
+                // Not earlier: the paced reads have brought the file into the page cache.
+                snapshot::verify_file(path).map_err(store_error)?;
+            }
             self.send(Part::Chunk(SnapshotChunk {
                 file: number,
                 offset,

@@ -38,6 +38,9 @@ pub trait Observer: Send + Sync + 'static {
     fn snapshot_transfer_began(&self, _direction: TransferDirection) {}
     /// A snapshot transfer has ended. The duration is `None` if the transfer was aborted.
     fn snapshot_transfer_ended(&self, _direction: TransferDirection, _took: Option<Duration>) {}
+    /// A snapshot could not be sent, because a file of this member's store is damaged or unreadable.
+    /// Only another leader can help the receiver.
+    fn store_damaged(&self, _text: &str) {}
     /// Whether clients watch this member, or have waited for an entry since the last call. If not,
     /// the member may learn of commits a little later. Called once for each heartbeat.
     fn take_has_waiters(&self) -> bool {

@@ -142,7 +142,7 @@ pub async fn outcome(node: &RaftNode, upload: &Upload) -> Result<pb::Vote, Strin
 
 type Corruption = fn(&mut Upload);
 
-const CORRUPTIONS: [(&str, Corruption); 16] = [
+const CORRUPTIONS: [(&str, Corruption); 17] = [
     ("unexpected file name", |upload| {
         upload.offer.files[0].name = "../../x".into()
     }),
@@ -179,6 +179,13 @@ const CORRUPTIONS: [(&str, Corruption); 16] = [
         upload.chunks[1].data = vec![0; 2 << 20].into()
     }),
     ("checksum or length", |upload| upload.chunks[1].crc32c ^= 1),
+    ("has sent a damaged file", |upload| {
+        let mut files = upload.offer.files.iter();
+        let chunk = &mut upload.chunks[files.position(|it| it.name.ends_with(".sst")).unwrap()];
+        let mut data = chunk.data.to_vec();
+        data[0] ^= 1;
+        (chunk.crc32c, chunk.data) = (crc32c::crc32c(&data), data.into());
+    }),
     ("before all files", |upload| {
         upload.chunks.pop();
     }),

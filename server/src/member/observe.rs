@@ -2,7 +2,10 @@
 //! etcd's wording, adapts the threads' scheduling to the load, and exits the process after a fatal
 //! error.
 
-use crate::member::{MemberRole, restart};
+use crate::{
+    error::storage_fault,
+    member::{MemberRole, restart},
+};
 use std::{
     path::PathBuf,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -156,6 +159,17 @@ impl Observer for NodeObserver {
             }
         }
         self.metrics.peers.snapshot_finished(direction, took);
+    }
+
+    /// Like a failed read, this makes a leader hand over (`cluster::shedding`).
+    fn store_damaged(&self, text: &str) {
+        tracing::error!(
+            error = text,
+            "corrupt data on disk: this member can't send a snapshot, and gives up its leadership if another \
+             member can lead. Replace this member; if it is the only voter, restore a backup"
+        );
+        self.metrics.mvcc.scrub_found_damage();
+        storage_fault();
     }
 
     fn removed(&self) {

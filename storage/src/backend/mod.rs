@@ -5,6 +5,7 @@
 //! To the engine, keys and values are opaque bytes. `schema` defines their meaning.
 
 mod batch;
+mod checksums;
 mod compression;
 mod disk_rate;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod threads;
 mod timed;
 
 pub(crate) use batch::WriteBatch;
+pub use checksums::verify_file;
 pub use disk_rate::FlushPace;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;
