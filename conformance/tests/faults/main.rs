@@ -11,6 +11,7 @@ mod full_log;
 mod guards;
 mod leader_priority;
 mod leases;
+mod mistakes;
 mod older_copy;
 mod partitions;
 mod power;

@@ -1,0 +1,84 @@
+//! A member runs only on data that belongs together, belongs to its peers' cluster, and still exists.
+
+use super::steps::{get, put, wait_logged};
+use std::fs;
+use sternpost_conformance::cluster::{Cluster, Plan};
+use sternpost_conformance::{command, target::Kind};
+
+/// Replaces the data directory of a stopped member by a restore of it, without `--wal-dir`.
+fn restore(cluster: &Cluster, nth: usize, flags: &[&str]) {
+    let member = cluster.member(nth);
+    let old = member.dir().join("old");
+    fs::rename(member.data_dir(), &old).expect("the directory is ours");
+    let (old, own) = (old.display().to_string(), member.restore_flags());
+    let mut words = vec!["snapshot", "restore", &old];
+    words.extend(own.iter().map(String::as_str).chain(flags.iter().copied()));
+    let restored = command::tool(Kind::Sternpost, &words);
+    assert_eq!(restored.code, 0, "{}", restored.errors);
+}
+
+fn assert_exits(cluster: &mut Cluster, nth: usize, parts: &[&str]) {
+    let (status, last) = cluster.wait_end(nth);
+    assert_eq!(status.code(), Some(1), "{last}");
+    assert!(parts.iter().all(|part| last.contains(part)), "{last}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_store_refuses_the_old_log_and_serves_with_its_own() {
+    let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().prepare();
+    let wal = cluster.member(0).dir().join("wal");
+    let name = wal.display().to_string();
+    cluster.set_environment(0, vec![("ETCD_WAL_DIR".into(), wal.clone())]);
+    cluster.start(0);
+    put(&cluster, 0, "key", b"value").await;
+    cluster.stop(0);
+    restore(&cluster, 0, &["--source-wal-dir", &name]);
+    cluster.spawn(0);
+    assert_exits(&mut cluster, 0, &["belongs to member", &name]);
+
+    fs::remove_dir_all(&wal).unwrap();
+    fs::rename(cluster.member(0).data_dir().join("member/wal"), &wal).unwrap();
+    cluster.start(0);
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), b"value");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_members_found_no_cluster_beside_a_restored_one_but_can_join_it() {
+    let mut cluster = Plan::new(Kind::Sternpost, 3).without_fsync().start();
+    put(&cluster, 0, "key", b"value").await;
+    cluster.kill_all();
+    restore(&cluster, 0, &[]);
+    fs::remove_file(cluster.member(0).dir().join("log")).unwrap();
+    cluster.spawn(0);
+    wait_logged(&cluster, 0, "serving peer traffic");
+    let listed = (0..3).map(|nth| format!("m{}={}", nth + 1, cluster.urls(nth).0));
+    let listed = listed.collect::<Vec<_>>().join(",");
+    for nth in [1, 2] {
+        cluster.empty(nth);
+        cluster.spawn(nth);
+        let parts = [
+            "has the data of cluster",
+            "--initial-cluster-state=existing",
+        ];
+        assert_exits(&mut cluster, nth, &parts);
+    }
+    cluster.join_by(1, listed);
+    cluster.start(1);
+    assert_eq!(get(&cluster, 1, "key").await.unwrap(), b"value");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_exits_when_its_directory_is_deleted() {
+    let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().start();
+    put(&cluster, 0, "key", b"value").await;
+    let member = cluster.member(0).data_dir().join("member");
+    // Unlike a deletion file by file, a rename can't meet a file that the member is just creating.
+    let trash = cluster.member(0).dir().join("trash");
+    fs::rename(&member, &trash).unwrap();
+    let _ = fs::remove_dir_all(trash);
+    assert_exits(
+        &mut cluster,
+        0,
+        &["was deleted", &member.display().to_string()],
+    );
+}
