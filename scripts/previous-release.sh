@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Builds the previous release from git, once, and prints the path of its binary. The tests of
-# upgrades read that path from STERNPOST_PREVIOUS_BIN. An argument selects another commit.
+# upgrades call this script. An argument selects another commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-previous=628a3ba9
+previous=963efdb6
 # `--chart DIR [COMMIT]` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
     git archive "${3:-$previous}" deploy | tar -x -C "$2"
@@ -17,6 +17,10 @@ binary=$cache/$commit/sternpost
 
 native_versions() { grep -A1 -E '^name = "(librocksdb-sys|tikv-jemalloc-sys)"' "$1"; }
 
+# Several tests may ask at once.
+mkdir -p "$cache"
+exec 9<"$cache"
+flock 9
 if [ ! -x "$binary" ]; then
     if ! git cat-file -e "$commit^{commit}"; then
         echo "commit $commit is missing: run 'git fetch --unshallow', or set STERNPOST_PREVIOUS_BIN" >&2

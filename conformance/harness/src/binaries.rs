@@ -7,6 +7,7 @@
 
 use std::env;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 /// The server implementation under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +52,26 @@ pub fn sternpost() -> PathBuf {
     existing(path, "make build")
 }
 
-/// The path of the previous release of Sternpost.
+/// The path of the previous release of Sternpost, or of the one in `STERNPOST_PREVIOUS_BIN`.
 ///
 /// # Panics
-/// When `STERNPOST_PREVIOUS_BIN` is not set.
+/// As [`release`].
 #[must_use]
 pub fn previous_release() -> PathBuf {
-    let path = env::var_os("STERNPOST_PREVIOUS_BIN").map(PathBuf::from);
-    path.expect("set STERNPOST_PREVIOUS_BIN=$(scripts/previous-release.sh)")
+    env::var_os("STERNPOST_PREVIOUS_BIN").map_or_else(|| release(""), PathBuf::from)
+}
+
+/// The path of the release at this commit. The first call on a machine builds it.
+///
+/// # Panics
+/// When it can't be built.
+#[must_use]
+pub fn release(commit: &str) -> PathBuf {
+    let mut script = Command::new(root().join("scripts/previous-release.sh"));
+    let output = script.arg(commit).stderr(Stdio::inherit()).output();
+    let output = output.expect("the script starts");
+    assert!(output.status.success(), "the release can't be built");
+    String::from_utf8_lossy(&output.stdout).trim().into()
 }
 
 /// The path of the reference server.

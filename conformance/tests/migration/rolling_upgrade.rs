@@ -24,6 +24,8 @@ const PUTS_PER_STEP: i64 = 20;
 const PUTS_UNTIL_PURGE: i64 = 500;
 const PUT_PAUSE: Duration = Duration::from_millis(5);
 const LIMIT: Duration = Duration::from_secs(120);
+/// The last release with the old meaning of quotas.
+const LAST_AT_LEVEL_TWO: &str = "628a3ba9";
 const LEVEL_THREE: &str = r#"feature level has risen","feature_level":3"#;
 const RULES_BEGIN: &str = "now apply entries by etcd's rules";
 
@@ -253,11 +255,7 @@ async fn a_mixed_cluster_upgrades_its_sternpost_members_without_a_lost_request()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: make conformance"]
 async fn quotas_change_their_meaning_only_after_the_last_upgrade() {
-    if begins_at_level_one() {
-        sternpost_conformance::skip("the previous release has no quotas");
-        return;
-    }
-    let mut cluster = plan(&previous_release()).start();
+    let mut cluster = plan(&binaries::release(LAST_AT_LEVEL_TWO)).start();
     let set = |cluster: &Cluster, rule: &str| {
         let line = format!(
             "limit set --prefix /a/ {rule} --endpoints {}",
