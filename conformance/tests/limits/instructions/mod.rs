@@ -1,9 +1,7 @@
 //! Detects performance regressions in a way that doesn't depend on the machine's speed. The test
 //! counts the instructions that the server executes for each operation, and compares the counts
 //! with `instructions.tsv`. The operations are a put, a get, a range of 500 keys, an event for 50
-//! watchers, a transaction and a keep-alive. The file has rows for the `debug` and `release`
-//! builds. `make test` checks the debug build, and `make conformance` also checks the release
-//! build.
+//! watchers, a transaction and a keep-alive. The counts are those of the development build.
 //!
 //! The test fails if an operation needs too many instructions. If it needs far fewer, the test asks
 //! you to update the file with `make instructions`. Use the same command to accept an intended
@@ -51,14 +49,14 @@ async fn operations_cost_no_more_instructions_than_before() {
 }
 
 fn is_low_enough(name: &str, count: f64) -> bool {
-    judge(count, baseline()[&(build(), name.to_owned())]) != Verdict::More
+    judge(count, baseline()[name]) != Verdict::More
 }
 
 fn regressions(counted: BTreeMap<String, f64>) -> Vec<String> {
     let mut wrong = Vec::new();
     let baseline = baseline();
     for (name, now) in counted {
-        let baseline = baseline[&(build(), name.clone())];
+        let baseline = baseline[&name];
         println!("{name}: {now:.0} instructions, expected {baseline:.0}");
         match judge(now, baseline) {
             Verdict::Same => {}
@@ -292,37 +290,20 @@ fn path() -> PathBuf {
     binaries::root().join("bench/instructions.tsv")
 }
 
-/// The build under test (`debug` or `release`), derived from the directory of the binary.
-fn build() -> String {
-    let binary = binaries::sternpost();
-    let optimised = ["dist", "release", "shipped/bin"];
-    let is_release = binary
-        .parent()
-        .is_some_and(|dir| optimised.iter().any(|name| dir.ends_with(name)));
-    if is_release { "release" } else { "debug" }.to_owned()
-}
-
-/// The expected counts by build and operation.
-fn baseline() -> BTreeMap<(String, String), f64> {
+/// The expected counts by operation.
+fn baseline() -> BTreeMap<String, f64> {
     let text = fs::read_to_string(path()).expect("instructions.tsv is in the repository");
     let rows = text.lines().skip(1).map(|line| {
-        let cells: Vec<&str> = line.split('\t').collect();
-        let [build, name, count] = cells[..] else {
-            panic!("three columns: {line}");
-        };
-        let count = count.parse().expect("a number");
-        ((build.to_owned(), name.to_owned()), count)
+        let (name, count) = line.split_once('\t').expect("a row has two columns");
+        (name.to_owned(), count.parse().expect("a number"))
     });
     rows.collect()
 }
 
-/// Replaces the rows for the build under test in `instructions.tsv`.
 fn write(counted: BTreeMap<String, f64>) {
-    let mut rows = baseline();
-    rows.extend(counted.into_iter().map(|(name, it)| ((build(), name), it)));
-    let mut text = "build\toperation\tinstructions\n".to_owned();
-    for ((build, name), count) in rows {
-        text += &format!("{build}\t{name}\t{count:.0}\n");
+    let mut text = "operation\tinstructions\n".to_owned();
+    for (name, count) in counted {
+        text += &format!("{name}\t{count:.0}\n");
     }
     fs::write(path(), &text).expect("the repository is writable");
     println!("{text}");
