@@ -19,6 +19,7 @@ BENCH ?=
 CLUSTER ?= default.cluster
 TESTS ?=
 SEED ?= 1
+SCALE ?= 1
 
 .PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
 .PHONY: chart smoke shipped arm64 deny advisories workflows etcdctl optimised measure platforms
@@ -43,7 +44,7 @@ help:
 	@echo 'make workflows    lint the GitHub workflows'
 	@echo 'make check        check format, lints and docs, and run unit and golden tests'
 	@echo 'make fix          format the code and apply automatic fixes of lints'
-	@echo 'make conformance  run the black-box suites at full length (takes hours; TESTS=crash:: runs a part)'
+	@echo 'make conformance  run the release test, as root, in two hours; continues where it stopped (PARTS=weather, BINARY=FILE, SCALE=4)'
 	@echo 'make browser      test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)'
 	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/50 for another part)'
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
@@ -160,8 +161,8 @@ browser: reference deps
 	scripts/deps.sh browser
 	cd conformance/clients/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
 
-conformance: build shipped browser
-	SHIPPED=$(SHIPPED)/bin/sternpost scripts/conformance.sh $(TESTS)
+conformance: reference build $(if $(BINARY),,optimised)
+	@python3 -Bu conformance/release --binary $(or $(BINARY),$(OPTIMISED)) --scale $(SCALE) --tests '$(TESTS)' $(PARTS)
 
 mutants: deps
 	scripts/mutants.sh
@@ -184,7 +185,5 @@ measure: reference optimised
 	scripts/kubernetes.sh
 	STERNPOST_BIN=$(OPTIMISED) cargo run --locked --release -p sternpost-bench -- $(BENCH)
 
-instructions: build release
-	for build in $(BIN) $(RELEASE); do \
-		STERNPOST_BIN=$$build UPDATE=1 cargo test --locked -q --workspace $(TESTING) --test limits instructions:: -- --nocapture || exit; \
-	done
+instructions: build
+	UPDATE=1 cargo test --locked -q --workspace $(TESTING) --test limits instructions:: -- --nocapture

@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-readonly RUFF=0.16.9
+readonly RUFF=0.16.9 MYPY=1.19.1
 
 # Sets `files` to the files that match the patterns. Fails if there are none.
 select_files() {
@@ -21,10 +21,11 @@ if select_files '*.go'; then
     dirname "${files[@]}" | sort -u | xargs -I{} go -C {} vet .
 fi
 if select_files '*.py'; then
-    venv=${CARGO_TARGET_DIR:-target}/ruff-$RUFF
-    if [ ! -x "$venv/bin/ruff" ]; then
+    venv=${CARGO_TARGET_DIR:-target}/python-$RUFF-$MYPY
+    if [ ! -x "$venv/bin/mypy" ]; then
         python3 -m venv "$venv"
-        "$venv/bin/pip" install --quiet --disable-pip-version-check ruff==$RUFF
+        "$venv/bin/pip" install --quiet --disable-pip-version-check ruff==$RUFF mypy==$MYPY
     fi
     "$venv/bin/ruff" check --no-cache --config .config/ruff.toml "${files[@]}"
+    "$venv/bin/mypy" --strict --cache-dir "$venv/cache" conformance/release
 fi

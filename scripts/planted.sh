@@ -2,6 +2,9 @@
 # Plants every bug of conformance/planted and checks that the test named in its header detects it:
 # `scripts/planted.sh` for all, `scripts/planted.sh NAME...` for some.
 #
+# `--weekly` takes this week's quarter of the bugs, so that each has its turn every 28 days, and runs
+# only the first test of each. With `--build` as the first argument, no test runs.
+#
 # All patches are applied to one copy of the sources, which is built once. A process has the bug
 # that the environment variable STERNPOST_MUTANT names.
 set -euo pipefail
@@ -12,9 +15,13 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/ster
 export STERNPOST_REFERENCE_BIN=${STERNPOST_REFERENCE_BIN:-$root/conformance/reference/bin}
 # Outside of all other workspaces, whose cargo settings would apply to the copy. Always the same
 # directory, so that a second run builds less.
-work=${TMPDIR:-/tmp}/sternpost-mutants-$(id -u)
+work=${XDG_CACHE_HOME:-$HOME/.cache}/sternpost/planted
 patches=$root/conformance/planted
 logs=$work/logs
+readonly SHARES=4 WEEK=$(($(date +%s) / (7 * 86400)))
+only_build='' weekly=''
+[[ ${1:-} != --build ]] || { only_build=yes && shift; }
+[[ ${1:-} != --weekly ]] || { weekly=yes && shift; }
 export STERNPOST_BIN=$work/sternpost
 
 # The copy is one level deeper than the original: cargo identifies crates by their path in the
@@ -64,7 +71,13 @@ server() {
 
 # The test commands of the selected patches, without duplicates.
 commands() {
-    sed -n 's/^Caught-by: [^:]*: //p' "${selected[@]}" | as_built | sort -u
+    local patch
+    for patch in "${selected[@]}"; do caught_by "$patch"; done | sed 's/^[^:]*: //' | as_built | sort -u
+}
+
+# The tests of a patch, each as `KIND: COMMAND`.
+caught_by() {
+    sed -n "/^Caught-by: /{ s///p; ${weekly:+q} }" "$1"
 }
 
 # Makes test commands select the same packages and features as `make build`. With others, cargo would
@@ -104,6 +117,9 @@ selected=()
 for patch in "$patches"/*.patch; do
     name=$(sed -n 's/^Mutant: //p' "$patch")
     [[ -n $name ]] || continue
+    # The share depends on the name alone, so that a new patch doesn't move the others.
+    share=$(($(cksum <<<"$name" | cut -d ' ' -f 1) % SHARES))
+    [[ -z $weekly ]] || ((share == WEEK % SHARES)) || continue
     if (($# == 0)) || [[ " $* " == *" $name "* ]]; then
         selected+=("$patch")
     fi
@@ -121,6 +137,7 @@ attempt() {
     else
         verdict=yes found=$(found "$logs/$log.log")
     fi
+    [[ $verdict != NO ]] || found+=", repeat with: scripts/planted.sh $name"
     printf '%-40s %-16s %-10s %8s  %s\n' "$name" "$rung" "$verdict" $((SECONDS - start)) "$found"
     [[ $verdict == passes || $verdict == yes ]]
 }
@@ -132,7 +149,7 @@ attempts() {
     for patch in "${selected[@]}"; do
         local name rung command
         name=$(sed -n 's/^Mutant: //p' "$patch")
-        sed -n 's/^Caught-by: //p' "$patch" | while IFS= read -r command; do
+        caught_by "$patch" | while IFS= read -r command; do
             rung=${command%%: *}
             printf '%s\t%s\t%s\n' "$name" "$rung" "$(as_built <<<"${command#*: }")"
         done
@@ -141,6 +158,7 @@ attempts() {
 
 copy
 build
+[[ -z $only_build ]] || exit 0
 
 printf '%-40s %-16s %-10s %8s  %s\n' mutant rung caught seconds where
 export root work logs

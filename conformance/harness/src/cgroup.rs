@@ -1,7 +1,7 @@
 //! Limits that the kernel enforces, as for a container. They need root, and cgroup v1 or v2.
 //!
-//! A group is named `sternpost-PID-NUMBER`, so that `make conformance` can remove those that an
-//! interrupted test has left.
+//! A group's name has that of the directory for temporary files. Each part of `make conformance` has
+//! its own directory, and so can remove the groups that an interrupted test has left.
 
 use std::fs;
 use std::io;
@@ -49,8 +49,10 @@ impl Group {
     /// If a controller is missing, or the process may not create groups.
     pub fn create(limits: &[Limit]) -> io::Result<Self> {
         let number = CREATED.fetch_add(1, Relaxed);
+        let (files, pid) = (std::env::temp_dir(), std::process::id());
+        let run = files.file_name().unwrap_or_default().display();
         let mut group = Self {
-            name: format!("sternpost-{}-{number}", std::process::id()),
+            name: format!("sternpost-{run}-{pid}-{number}"),
             directories: Vec::new(),
             capped_devices: Vec::new(),
         };

@@ -41,7 +41,7 @@ const VOTES_WITHIN: Duration = Duration::from_secs(300);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: make conformance"]
 async fn failover_is_as_fast_as_etcds() {
-    let rounds = size(3, 50);
+    let rounds = size(3, COMPARED_ROUNDS_MIN);
     let environment = environment(0);
     let start = |kind| Plan::new(kind, 3).inside(&environment).start();
     let mut sides =

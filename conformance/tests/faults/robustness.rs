@@ -96,8 +96,7 @@ fn run_mixed(switched: usize) {
         return Network::missing(&why);
     }
     let (checker, disk) = (linearizable::build(), Faults::new());
-    let mut failed = Vec::new();
-    for seed in seeds("1", "1-100") {
+    seeds("1", "1-100").run_each(1, |seed| {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let power = Disk::create().expect("creating a disk worked before");
         let faults = faults_of_run(&fault::kinds_with_etcd(), seed, 0, size(3, 7));
@@ -114,20 +113,15 @@ fn run_mixed(switched: usize) {
                 power: Some(&power),
                 dir: dir.path(),
             };
-            println!(
-                "{} STERNPOST_FAULTS={}",
-                repeat_with(&[seed]),
-                names(&faults)
-            );
+            println!("seed {seed}: {}", names(&faults));
             let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
             runtime.block_on(run::run(&course, seed))
         });
         match outcome {
             Ok(seen) => report(seed, &faults, &seen),
-            Err(wrong) => failed.push(format!("seed {seed}, in {:?}: {wrong:#?}", dir.keep())),
+            Err(wrong) => panic!("seed {seed}, in {:?}: {wrong:#?}", dir.keep()),
         }
-    }
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
+    });
 }
 
 /// The `count` faults of the `nth` run. Each run takes the next part of one random sequence, so
