@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
 # conda.sh PACKAGE PROGRAM: installs a program from conda-forge in
-# conformance/reference/bin, unless it is on the PATH. Without micromamba, it does nothing.
+# conformance/reference/bin. Without micromamba it does nothing, and the PATH must have the program.
 set -euo pipefail
 cd "$(dirname "$0")/../conformance/reference"
 readonly package=$1 program=$2
 
 [ -x "bin/$program" ] && exit 0
-command -v "$program" >/dev/null && exit 0
 command -v micromamba >/dev/null || exit 0
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

@@ -30,7 +30,7 @@ check_portable() {
     for newest in "${NEWEST[@]}"; do
         found=${newest%_*}_$(newest_needed "${newest%_*}") || continue
         printf '%s\n' "$found" "$newest" | sort --version-sort --check=quiet ||
-            refuse "$found, but RHEL 9 has $newest: build it on Ubuntu 22.04 or Debian 12"
+            refuse "$found, but RHEL 9 has $newest: build it on Debian 12"
     done
 }
 

@@ -8,35 +8,22 @@ permissions:
   contents: read
 
 jobs:
-  build:
-    strategy:
-      matrix:
-        # The oldest supported system, because the binary needs the libraries that it was built with.
-        include:
-          - { runner: ubuntu-22.04, arch: amd64, tests: conformance }
-          - { runner: ubuntu-22.04-arm, arch: arm64, tests: shipped }
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 360
+  version:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0
           persist-credentials: false
       - name: Compare the tag with the version
         run: test "$GITHUB_REF_NAME" = "v$(scripts/version.sh)"
-      - uses: ./.github/actions/setup
-      # One call of make, so that the binary is built once, then tested and packed.
-      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.tests }} dist deb
-      - uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.arch }}
-          path: |
-            *.tar.gz
-            *.sha256
-            *.deb
+
+  conformance:
+    needs: version
+    uses: ./.github/workflows/conformance.yml
 
   publish:
-    needs: build
+    needs: conformance
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     permissions:
@@ -49,6 +36,7 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: actions/download-artifact@v4
         with:
+          pattern: "{amd64,arm64}"
           merge-multiple: true
       - run: make advisories chart
       - name: Push one image for both architectures

@@ -9,18 +9,21 @@ permissions:
   contents: read
 
 jobs:
+  conformance:
+    uses: ./.github/workflows/conformance.yml
+    with:
+      scale: 4
+
   make:
     strategy:
       fail-fast: false
       matrix:
-        target: [advisories, arm64, conformance, fuzz]
+        target: [advisories, arm64, fuzz]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade tests build the previous release.
-          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
       - if: matrix.target == 'arm64'

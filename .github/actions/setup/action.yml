@@ -3,6 +3,15 @@ description: Installs the compilers and micromamba, and restores the compiled Ro
 runs:
   using: composite
   steps:
+    # A runner promises only 14 GB, and the builds and tests need about 30. A container has none of
+    # these directories, and no sudo.
+    - run: |
+        sudo=$(command -v sudo || true)
+        $sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /usr/share/swift /opt/hostedtoolcache/CodeQL
+        $sudo apt-get update
+        $sudo apt-get install -y clang libclang-dev
+        rustup toolchain install
+      shell: bash
     - uses: actions/setup-go@v5
       with:
         go-version-file: conformance/reference/go.mod
@@ -10,12 +19,7 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
-    - run: |
-        rustup toolchain install
-        sudo apt-get update
-        sudo apt-get install -y clang libclang-dev
-      shell: bash
     - uses: actions/cache@v4
       with:
         path: ~/.cache/sternpost/libraries
-        key: libraries-${{ github.workflow }}-${{ runner.arch }}-${{ hashFiles('scripts/libraries.sh') }}
+        key: libraries-${{ github.job }}-${{ runner.arch }}-${{ hashFiles('scripts/libraries.sh') }}
