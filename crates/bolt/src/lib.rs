@@ -18,5 +18,5 @@ pub mod testing;
 mod write;
 
 pub use error::Error;
-pub use read::{Bucket, Cursor, ReadAt, Reader, Row, Value};
+pub use read::{Bucket, Cursor, ReadAt, Reader, Row, Value, declared_bytes};
 pub use write::{Layout, Writer};

@@ -99,3 +99,49 @@ async fn commands_read_compressed_snapshots_and_leave_nothing_behind() {
     assert!(!dir.path().join("data").exists());
     fs::remove_dir(path("tmp")).expect("no temporary file is left");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_intact_snapshot_is_restored_or_the_error_says_how_to_unpack_it() {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let shell = |line: &str| {
+        let line = format!("cd \"$0\" && {line}");
+        let output = snapshots::run(Path::new("sh"), &["-c", &line, &path("")]);
+        assert_eq!(output.code, 0, "{line}: {}", output.errors);
+    };
+    let target = Plan::new(Kind::Sternpost).without_fsync().start();
+    put(&target, vec![b'\n'; 100]).await;
+    snapshots::save(target.endpoint(), Path::new(&path("backup.db")));
+    let saved = fs::read(path("backup.db")).expect("it was saved");
+    let restore = [
+        "snapshot",
+        "restore",
+        &path("FILE"),
+        "--data-dir",
+        &path("data"),
+    ];
+    for pad in [
+        "(cat backup.db; echo deleted) >FILE",
+        "(gzip <backup.db; echo deleted) >FILE",
+        "dd if=backup.db of=FILE conv=sync",
+    ] {
+        shell(pad);
+        BackupTool::default().done(&restore);
+        shell("rm -r data");
+    }
+    for pack in [
+        "tar -cf FILE backup.db",
+        "tar -czf FILE backup.db",
+        "base64 <backup.db >FILE",
+        r"LC_ALL=C sed 's/$/\r/' <backup.db >FILE",
+    ] {
+        shell(&format!("{pack} && rm backup.db"));
+        let errors = BackupTool::default().fails(&restore);
+        assert!(!errors.contains("damaged"), "{errors}");
+        shell(errors.rsplit('`').nth(1).expect(&errors));
+        assert!(
+            fs::read(path("backup.db")).is_ok_and(|it| it == saved),
+            "{pack}"
+        );
+    }
+}

@@ -13,7 +13,7 @@ mod reader;
 
 pub use cursor::{Cursor, Row, Value};
 pub use node::Bucket;
-pub use pages::ReadAt;
+pub use pages::{ReadAt, declared_bytes};
 pub use reader::Reader;
 
 #[cfg(test)]

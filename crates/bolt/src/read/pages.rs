@@ -63,6 +63,13 @@ impl Pages {
     }
 }
 
+/// The length of the database that begins with `head`, which must include both meta pages. Returns
+/// `None` if neither of them is valid.
+pub fn declared_bytes(head: &[u8]) -> Option<u64> {
+    let meta = newest_meta(&head.to_vec(), head.len() as u64).ok()?;
+    Some(meta.pages.saturating_mul(meta.page_bytes.into()))
+}
+
 /// Returns the current meta page: the valid one with the higher transaction ID.
 /// The offset of the second meta page depends on the page size, so all page
 /// sizes are tried if the first meta page is damaged.

@@ -3,8 +3,12 @@
 //! bbolt needs random access, so the snapshot is expanded into the temporary directory. That file
 //! has no name, so not even a killed process leaves it behind.
 
+use super::{
+    frames::{Codec, Frames},
+    packing::{HEAD_BYTES, Packed, ZIP_MAGIC, is_bolt},
+};
 use anyhow::{anyhow, bail, ensure};
-use flate2::read::{DeflateDecoder, MultiGzDecoder};
+use flate2::read::DeflateDecoder;
 use rawzip::{CompressionMethod, RECOMMENDED_BUFFER_SIZE, ZipArchive};
 use std::{
     env,
@@ -20,10 +24,11 @@ const BYTES_MAX: u64 = 1 << 40;
 const FREE_PERCENT_MAX: u64 = 90;
 /// The most entries in a zip file. Some tools put a few small files next to the snapshot.
 const ZIP_ENTRIES_MAX: usize = 64;
+/// Holds both meta pages of a bbolt file, with pages of up to 64 KiB.
 const BUFFER_BYTES: usize = 128 << 10;
-/// The first `HEAD_BYTES` of a bbolt file end in `BOLT_MAGIC`.
-const HEAD_BYTES: u64 = 20;
-const BOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+/// A copy of a member's database is longer than its header says, because bbolt grows the file in
+/// advance: by 16 MiB, or on Windows to at most twice its size.
+const UNUSED_BYTES_MIN: u64 = 32 << 20;
 const UNPACK: &str = "unpack it, and name the snapshot";
 
 /// The temporary directory can't take an expanded snapshot. The snapshot itself may be intact.
@@ -40,21 +45,25 @@ pub fn expand(file: File) -> anyhow::Result<File> {
 }
 
 pub(super) fn expand_up_to(file: File, bytes_max: u64) -> anyhow::Result<File> {
-    let mut magic = [0; 4];
-    file.read_at(&mut magic, 0)?;
-    let expanded = match magic {
-        [0x1f, 0x8b, ..] => copy_snapshot(MultiGzDecoder::new(file), bytes_max)?,
-        // pzstd begins with a skippable frame. The decoder refuses windows above 128 MiB.
-        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-            copy_snapshot(zstd::Decoder::new(file)?, bytes_max)?
-        }
-        [b'P', b'K', 3, 4] => unzip(file, bytes_max)?,
-        [b'a', b'g', b'e', b'-'] => bail!("the file is encrypted: decrypt it with `age -d`"),
-        _ => Some(file),
-    };
-    expanded.ok_or_else(|| {
-        anyhow!("the compressed file is damaged or not a snapshot: if it is a tar file, {UNPACK}")
-    })
+    let mut head = [0; HEAD_BYTES];
+    file.read_at(&mut head, 0)?;
+    if let Some(packed) = Packed::of(&head) {
+        bail!("the file is {packed}");
+    }
+    if head.starts_with(ZIP_MAGIC) {
+        let found = unzip(file, bytes_max)?;
+        return found.ok_or_else(|| anyhow!("the zip file has no plain snapshot: {UNPACK}"));
+    }
+    if Codec::of(&head).is_none() {
+        return Ok(file);
+    }
+    let mut content = Frames::new(file)?;
+    let head = read_head(&mut content)?;
+    match Packed::of(&head) {
+        Some(packed) => bail!("the decompressed file is {packed}"),
+        None if is_bolt(&head) => copy_snapshot(head, content, bytes_max),
+        None => bail!("the compressed file is damaged or not a snapshot: {UNPACK}"),
+    }
 }
 
 /// Expands the only snapshot in a zip file. The names of the entries are never used.
@@ -78,51 +87,63 @@ fn unzip(file: File, bytes_max: u64) -> anyhow::Result<Option<File>> {
             method => bail!("the zip file uses the method {method}: {UNPACK}"),
         };
         let mut content = entry.verifying_reader(content);
-        if found.is_none() {
-            found = copy_snapshot(content, bytes_max)?;
-        } else if snapshot_head(&mut content)?.is_some() {
-            bail!("the zip file has several snapshots: {UNPACK}");
+        let head = read_head(&mut content)?;
+        if is_bolt(&head) {
+            ensure!(
+                found.is_none(),
+                "the zip file has several snapshots: {UNPACK}"
+            );
+            found = Some(copy_snapshot(head, content, bytes_max)?);
         }
     }
     bail!("the zip file has more than {ZIP_ENTRIES_MAX} entries: {UNPACK}")
 }
 
-/// Copies `content` to a temporary file; `None` if it doesn't begin like a snapshot.
-fn copy_snapshot(mut content: impl Read, bytes_max: u64) -> anyhow::Result<Option<File>> {
-    let Some(head) = snapshot_head(&mut content)? else {
-        return Ok(None);
-    };
-    let mut content = head.as_slice().chain(content);
+/// Copies `head` and `rest` to a temporary file, but not much more than the snapshot's header declares.
+fn copy_snapshot(mut head: Vec<u8>, mut rest: impl Read, bytes_max: u64) -> anyhow::Result<File> {
+    let mut meta_pages = rest.by_ref().take(BUFFER_BYTES as u64);
+    meta_pages.read_to_end(&mut head).map_err(damaged)?;
+    let declared = sternpost_bolt::declared_bytes(&head).unwrap_or(0);
+    let plausible = declared.saturating_add(declared.max(UNUSED_BYTES_MIN));
     let mut copy = tempfile::tempfile().map_err(no_space)?;
     let space = usable_bytes(&copy);
-    let (mut buffer, mut bytes) = (vec![0; BUFFER_BYTES], 0);
-    loop {
-        let read = content.read(&mut buffer).map_err(damaged)?;
-        if read == 0 {
-            return Ok(Some(copy));
-        }
-        bytes += read as u64;
+    let check = |bytes: u64| {
+        ensure!(
+            bytes <= plausible,
+            "the file expands far beyond the {declared} bytes that its header declares: {UNPACK}"
+        );
         ensure!(
             bytes <= bytes_max,
             "the file expands to more than {bytes_max} bytes: {UNPACK}"
         );
-        if bytes > space {
-            bail!(NoSpace(format!(
+        ensure!(
+            bytes <= space,
+            NoSpace(format!(
                 "it needs more than {space} bytes, {FREE_PERCENT_MAX} % of the free space"
-            )));
+            ))
+        );
+        anyhow::Ok(())
+    };
+    check(declared)?;
+    let mut content = head.as_slice().chain(rest);
+    let (mut buffer, mut bytes) = (vec![0; BUFFER_BYTES], 0);
+    loop {
+        let read = content.read(&mut buffer).map_err(damaged)?;
+        if read == 0 {
+            return Ok(copy);
         }
+        bytes += read as u64;
+        check(bytes)?;
         copy.write_all(&buffer[..read]).map_err(no_space)?;
     }
 }
 
-/// Reads the first bytes; `None` if they are not those of a snapshot.
-fn snapshot_head(content: &mut impl Read) -> anyhow::Result<Option<Vec<u8>>> {
+/// Reads the bytes that show the format.
+fn read_head(content: &mut impl Read) -> anyhow::Result<Vec<u8>> {
     let mut head = Vec::new();
-    content
-        .take(HEAD_BYTES)
-        .read_to_end(&mut head)
-        .map_err(damaged)?;
-    Ok(head.ends_with(&BOLT_MAGIC).then_some(head))
+    let read = content.take(HEAD_BYTES as u64).read_to_end(&mut head);
+    read.map_err(damaged)?;
+    Ok(head)
 }
 
 /// How much a new file may grow. Some file systems report no size.
@@ -150,7 +171,9 @@ fn no_space(error: impl Display) -> NoSpace {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
     use std::io::Seek as _;
+    use sternpost_bolt::Writer;
 
     /// Each has the head of a snapshot, followed by 1,000 times `x`.
     const FILES: [&[u8]; 4] = [
@@ -161,7 +184,21 @@ mod tests {
     ];
 
     fn content() -> Vec<u8> {
-        [&[0; 16][..], &BOLT_MAGIC, &[b'x'; 1000]].concat()
+        [&[0; 16][..], b"\xed\xda\x0c\xed", &[b'x'; 1000]].concat()
+    }
+
+    /// A database with a value of this size.
+    fn database(value_bytes: usize) -> Vec<u8> {
+        let fill = |mut writer: Writer| {
+            writer.bucket(b"key").unwrap();
+            writer.put(b"a", &vec![0; value_bytes]).unwrap();
+            (writer.finish().unwrap(), writer.take())
+        };
+        fill(Writer::writing(fill(Writer::measuring()).0)).1
+    }
+
+    fn zstd(bytes: &[u8]) -> Vec<u8> {
+        zstd::encode_all(bytes, 1).unwrap()
     }
 
     fn expanded(bytes: &[u8], bytes_max: u64) -> anyhow::Result<Vec<u8>> {
@@ -215,14 +252,56 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_file_is_not_called_damaged() {
-        assert!(refusal(b"age-encryption.org/v1\n").contains("age -d"));
+    fn bytes_after_the_last_frame_are_ignored() {
+        for file in FILES {
+            for trailer in [&[0; 10240][..], b"pod \"backup\" deleted\n", b"\n"] {
+                let found = expanded(&[file, trailer].concat(), BYTES_MAX);
+                assert_eq!(found.unwrap(), content());
+            }
+        }
+    }
+
+    #[test]
+    fn a_file_expands_only_as_far_as_its_header_allows() {
+        let (database, mebibyte) = (database(1), zstd(&[0; 1 << 20]));
+        let longer_by = |mebibytes| [zstd(&database), mebibyte.repeat(mebibytes)].concat();
+        let of_a_member = expanded(&longer_by(17), BYTES_MAX).unwrap();
+        assert_eq!(of_a_member.len(), database.len() + (17 << 20));
+        let refused = refusal(&longer_by(33));
+        let why = format!("beyond the {} bytes that its header", database.len());
+        assert!(refused.contains(&why), "{refused}");
+    }
+
+    #[test]
+    fn a_header_above_the_limit_is_refused_before_the_rest_is_expanded() {
+        let beginning = zstd(&database(1 << 20)[..8192]);
+        let refused = expanded(&beginning, 1 << 20).unwrap_err().to_string();
+        assert!(refused.contains("expands to more than"), "{refused}");
+    }
+
+    #[test]
+    fn other_formats_are_named_with_their_command() {
+        let tar = [&[b'a'; 257][..], b"ustar"].concat();
+        for (file, command) in [
+            (&b"age-encryption.org/v1\n"[..], "`age -d"),
+            (b"-----BEGIN AGE ENCRYPTED FILE-----\n", "`age -d"),
+            (b"\xfd7zXZ\0\0", "`xz -d"),
+            (b"BZh91AY&SY", "`bzip2 -d"),
+            (b"\x04\x22\x4d\x18", "`lz4 -d"),
+            (&tar, "`tar -x"),
+            (STANDARD.encode(content()).as_bytes(), "`base64 -d"),
+            (STANDARD.encode(FILES[2]).as_bytes(), "`base64 -d"),
+        ] {
+            for refused in [refusal(file), refusal(&zstd(file))] {
+                let is_named = refused.contains(command) && !refused.contains("damaged");
+                assert!(is_named, "{refused}");
+            }
+        }
     }
 
     #[test]
     fn a_file_must_have_exactly_one_snapshot() {
-        let zeros = zstd::encode_all(&[0; 1000][..], 1).unwrap();
-        assert!(refusal(&zeros).contains("not a snapshot"));
+        assert!(refusal(&zstd(&[0; 1000])).contains("not a snapshot"));
         let two = include_bytes!("../../corpus/compression/zip-two-snapshots");
         assert!(refusal(two).contains("several snapshots"));
     }

@@ -1,8 +1,8 @@
 //! Reads a snapshot file, or the database file of a stopped etcd member.
 
-use super::compression::expand;
+use super::{compression::expand, packing::Packed};
 use crate::takeover::placeholder::is_placeholder;
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use aws_lc_rs::digest;
 use std::{fs, os::unix::fs::FileExt as _, path::Path};
 use sternpost_bolt::{Reader, Value};
@@ -44,9 +44,10 @@ impl File {
                 &"a placeholder without data, from the directory of a Sternpost member: restore from its whole data directory, and make backups with `etcdctl snapshot save`",
             ));
         }
-        let content = expand(file).map_err(|error| {
+        let copy = file.try_clone().map_err(|error| file_error(&error))?;
+        let content = expand(copy).map_err(|error| {
             // Unlike a new error, a context keeps the type of the cause.
-            let text = file_error(&error);
+            let text = crlf_error(&name, &file).unwrap_or_else(|| file_error(&error));
             error.context(text)
         })?;
         let found = content.metadata().map_err(|error| file_error(&error))?;
@@ -56,10 +57,18 @@ impl File {
             true => found.len() - DIGEST_BYTES,
             false => found.len(),
         };
+        if !bytes.is_multiple_of(SECTOR_BYTES)
+            && let Some(error) = crlf_error(&name, &content)
+        {
+            return Err(error);
+        }
         let reader = Reader::open(file, bytes).map_err(|error| {
             // If the first pages are damaged, the digest names the cause.
-            let damage = has_digest.then(|| check_digest(&name, &content, bytes).err());
-            damage.flatten().unwrap_or_else(|| file_error(&error))
+            let cause = match has_digest {
+                true => check_digest(&name, &content, bytes).err(),
+                false => crlf_error(&name, &content),
+            };
+            cause.unwrap_or_else(|| file_error(&error))
         })?;
         Ok(Self {
             name,
@@ -77,13 +86,20 @@ impl File {
 
     /// Reads the whole file and verifies its SHA-256.
     pub fn check(&self) -> anyhow::Result<()> {
-        if !self.has_digest {
-            bail!(
-                "snapshot missing hash but --skip-hash-check=false: {} may be a copy of a member's own database, which has no hash",
-                self.name
-            );
-        }
-        check_digest(&self.name, &self.content, self.bytes)
+        let (name, content) = (&self.name, &self.content);
+        let checked = match self.has_digest {
+            true => check_digest(name, content, self.bytes),
+            false => Err(crlf_error(name, content).unwrap_or_else(|| {
+                anyhow!(
+                    "snapshot missing hash but --skip-hash-check=false: {name} may be a copy of a member's own database, which has no hash"
+                )
+            })),
+        };
+        // Padding or a line of text may follow the digest.
+        checked.or_else(|error| match self.bytes() < self.bytes {
+            true => check_digest(name, content, self.bytes()).map_err(|_| error),
+            false => Err(error),
+        })
     }
 
     /// The names of all buckets.
@@ -142,12 +158,18 @@ fn check_digest(name: &str, file: &fs::File, bytes: u64) -> anyhow::Result<()> {
     let (expected, found) = digests(file, bytes).map_err(|error| anyhow!("{name}: {error}"))?;
     match expected == found.as_ref() {
         true => Ok(()),
-        false => Err(anyhow!(
-            "expected sha256 {}, got {}: the file is damaged: {name}",
-            listed(&expected),
-            listed(found.as_ref())
-        )),
+        false => Err(crlf_error(name, file).unwrap_or_else(|| {
+            anyhow!(
+                "expected sha256 {}, got {}: the file is damaged: {name}",
+                listed(&expected),
+                listed(found.as_ref())
+            )
+        })),
     }
+}
+
+fn crlf_error(name: &str, file: &fs::File) -> Option<anyhow::Error> {
+    Packed::with_crlf(file).map(|packed| anyhow!("{name}: the file is {packed}"))
 }
 
 fn digests(file: &fs::File, bytes: u64) -> std::io::Result<(Vec<u8>, digest::Digest)> {

@@ -8,12 +8,14 @@ mod compression;
 mod convert;
 mod export;
 mod file;
+mod frames;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "only tests use it")]
 pub mod fuzz;
 mod hash;
 mod import;
 mod origin;
+mod packing;
 mod row;
 mod schema;
 mod status;
