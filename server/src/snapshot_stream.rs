@@ -176,8 +176,8 @@ impl SnapshotTask {
                 tracing::info!(by = self.by, bytes, "sending database snapshot to client");
             }
             let messages = match is_last {
-                true => vec![message(data, 0)],
-                false => split_into_messages(data, export.bytes(), &mut sent),
+                true => vec![message(&export, data, 0)],
+                false => split_into_messages(&export, data, &mut sent),
             };
             match timeout(self.read_timeout, self.sender.send(Ok(messages))).await {
                 Ok(Ok(())) if is_last => return Ok(Some(sent)),
@@ -208,23 +208,26 @@ pub async fn next_piece(
     reader.pool.run(ReadClass::Snapshots, next).await?
 }
 
-fn message(blob: Bytes, remaining_bytes: u64) -> pb::SnapshotResponse {
+fn message(export: &Export, blob: Bytes, remaining_bytes: u64) -> pb::SnapshotResponse {
     pb::SnapshotResponse {
         header: None,
         remaining_bytes,
         blob,
-        version: CLUSTER_VERSION.to_owned(),
+        version: export.etcd_version().unwrap_or(CLUSTER_VERSION).to_owned(),
     }
 }
 
-/// Splits data into messages. `bytes` is the length of the file, and `sent` counts the bytes sent
-/// so far.
-fn split_into_messages(mut data: Bytes, bytes: u64, sent: &mut u64) -> Vec<pb::SnapshotResponse> {
+/// Splits data into messages. `sent` counts the bytes sent so far.
+fn split_into_messages(
+    export: &Export,
+    mut data: Bytes,
+    sent: &mut u64,
+) -> Vec<pb::SnapshotResponse> {
     let mut messages = Vec::with_capacity(data.len().div_ceil(MESSAGE_BYTES));
     while !data.is_empty() {
         let blob = data.split_to(data.len().min(MESSAGE_BYTES));
         *sent += blob.len() as u64;
-        messages.push(message(blob, bytes.saturating_sub(*sent)));
+        messages.push(message(export, blob, export.bytes().saturating_sub(*sent)));
     }
     messages
 }

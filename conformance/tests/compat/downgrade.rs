@@ -4,7 +4,7 @@ use std::time::Duration;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster;
 use sternpost_conformance::target::{Kind, Plan};
-use sternpost_conformance::wait;
+use sternpost_conformance::{command, http, snapshots, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 /// Time limit for a version change to take effect. etcd's leader checks versions every four
@@ -13,9 +13,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Sends a series of downgrade requests. Returns their responses, and the downgrade status at two
 /// points in the series.
-async fn transcript(clients: &[Client]) -> Vec<String> {
+async fn transcript(clients: &[Client], endpoints: &[&str]) -> Vec<String> {
     let mut responses = Vec::new();
-    wait_versions(clients, "3.7.0").await;
+    wait_versions(endpoints, "3.7.0");
     for (action, version) in [
         (0, "3.6"),
         (0, "3.6.0"),
@@ -31,12 +31,12 @@ async fn transcript(clients: &[Client]) -> Vec<String> {
     ] {
         responses.push(send_downgrade(clients, action, version).await);
     }
-    wait_versions(clients, "3.6.0").await;
+    wait_versions(endpoints, "3.6.0");
     responses.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
     for (action, version) in [(0, "3.6"), (0, "3.5"), (1, "3.5"), (2, ""), (2, "")] {
         responses.push(send_downgrade(clients, action, version).await);
     }
-    wait_versions(clients, "3.7.0").await;
+    wait_versions(endpoints, "3.7.0");
     responses.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
     responses
 }
@@ -66,15 +66,14 @@ async fn status(client: &Client) -> pb::StatusResponse {
     answer.expect("it has a status").into_inner()
 }
 
-/// Waits until the storage version of every member is `version`. The storage version follows the
-/// cluster version.
-async fn wait_versions(clients: &[Client], version: &str) {
-    for client in clients {
-        let what = format!("version {version}");
-        wait::until_async(&what, LIMIT, || async {
-            (status(client).await.storage_version == version).then_some(())
-        })
-        .await;
+/// Waits until every member reports the cluster version `version`.
+fn wait_versions(endpoints: &[&str], version: &str) {
+    let expected = format!(r#""etcdcluster":"{version}""#);
+    for endpoint in endpoints {
+        wait::until(&expected, LIMIT, || {
+            let page = http::get(endpoint, "/version").ok()?;
+            page.body.contains(&expected).then_some(())
+        });
     }
 }
 
@@ -83,7 +82,7 @@ async fn downgrade_on_one_member_matches_etcd() {
     let mut transcripts = Vec::new();
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let target = Plan::new(kind).without_fsync().start();
-        transcripts.push(transcript(&[target.client().await]).await);
+        transcripts.push(transcript(&[target.client().await], &[target.endpoint()]).await);
     }
     assert_eq!(transcripts[0], transcripts[1]);
 }
@@ -94,7 +93,31 @@ async fn downgrade_on_three_members_matches_etcd() {
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let cluster = cluster::Plan::new(kind, 3).without_fsync().start();
         let clients = [0, 1, 2].map(|nth| cluster.client(nth));
-        transcripts.push(transcript(&clients).await);
+        let endpoints = [0, 1, 2].map(|nth| cluster.endpoint(nth));
+        transcripts.push(transcript(&clients, &endpoints).await);
     }
     assert_eq!(transcripts[0], transcripts[1]);
+}
+
+/// etcd's procedure starts the older etcd on a member's files once they have its storage version.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_snapshots_get_the_version_of_a_downgrade() {
+    let target = Plan::new(Kind::Sternpost).without_fsync().start();
+    let (clients, endpoints) = ([target.client().await], [target.endpoint()]);
+    let dir = tempfile::tempdir().expect("the temporary directory is writable");
+    wait_versions(&endpoints, "3.7.0");
+    for (action, version) in [(1, "3.6.0"), (2, "3.7.0")] {
+        send_downgrade(&clients, action, version).await;
+        let file = dir.path().join(version);
+        snapshots::save(target.endpoint(), &file);
+        let words = ["snapshot", "status", &file.display().to_string(), "-wjson"];
+        let saved = command::answer(Kind::Etcd, &words);
+        assert!(
+            saved.contains(&format!(r#""version":"{version}""#)),
+            "{saved}"
+        );
+        wait_versions(&endpoints, version);
+        assert_eq!(status(&clients[0]).await.storage_version, "3.7.0");
+        assert!(target.get("/version").body.contains(r#""storage":"3.7.0""#));
+    }
 }

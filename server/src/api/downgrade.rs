@@ -1,17 +1,17 @@
 //! The Downgrade RPC: lowers the cluster version, so that members of the previous minor version
 //! can replace newer ones.
 //!
-//! In Sternpost, a downgrade changes only the reported cluster version, because all Sternpost
-//! versions use the same protocol.
+//! In Sternpost, a downgrade changes the reported cluster version and the format of snapshots. It
+//! converts no member's files, so the way to the older etcd leads through a snapshot.
 
 use crate::{actor::Actor, error::ApiError, services::Services};
 use std::sync::Arc;
-use sternpost_config::version::{major_minor, major_minor_lenient};
+use sternpost_config::version::{CLUSTER_VERSION, major_minor, major_minor_lenient};
 use sternpost_proto::{
     etcdserverpb::{self as pb, downgrade_request::DowngradeAction},
     internal::{Downgrade, command::Verb},
 };
-use sternpost_storage::ReadView;
+use sternpost_storage::{EtcdMembers, ReadView};
 use tonic::Status;
 
 /// Validates, enables or cancels a downgrade.
@@ -51,6 +51,15 @@ pub fn info(view: &ReadView) -> pb::DowngradeInfo {
         enabled: target.is_some(),
         target_version: target.unwrap_or_default().to_owned(),
     }
+}
+
+/// The storage version that a member reports. It doesn't follow a downgrade: etcd's procedure would
+/// take that as the signal to start the older etcd on the member's files.
+pub fn storage_version(view: &ReadView) -> &str {
+    let follows_etcd =
+        view.etcd_members() != EtcdMembers::None && view.downgrade_target().is_none();
+    let version = view.cluster_version().filter(|_| follows_etcd);
+    version.unwrap_or(CLUSTER_VERSION)
 }
 
 fn cluster_version(view: &ReadView) -> Result<String, ApiError> {

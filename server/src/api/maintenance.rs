@@ -13,7 +13,7 @@ use crate::{
 use futures_util::TryStreamExt as _;
 use std::{sync::Arc, time::Instant};
 use sternpost_config::Config;
-use sternpost_config::version::{CLUSTER_VERSION, ETCD_VERSION};
+use sternpost_config::version::ETCD_VERSION;
 use sternpost_metrics::RequestKind;
 use sternpost_proto::{
     etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction},
@@ -129,7 +129,7 @@ fn status_of(member: &Member) -> pb::StatusResponse {
         db_size_in_use: i64::try_from(sizes.db_in_use_bytes.min(sizes.db_bytes))
             .unwrap_or(i64::MAX),
         is_learner: node.is_learner,
-        storage_version: view.cluster_version().unwrap_or(CLUSTER_VERSION).to_owned(),
+        storage_version: downgrade::storage_version(&view).to_owned(),
         db_size_quota: reported_quota(&member.config),
         downgrade_info: Some(downgrade::info(&view)),
     }

@@ -10,7 +10,7 @@
 
 mod auth;
 mod cluster;
-mod downgrade;
+pub mod downgrade;
 mod election;
 #[cfg(test)]
 pub mod fuzz;

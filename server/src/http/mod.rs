@@ -18,6 +18,7 @@ pub use scrape::metrics_page;
 
 use crate::{
     actor::Connection,
+    api::downgrade::storage_version,
     gateway::{Console, Gateway},
     services::Services,
 };
@@ -197,8 +198,7 @@ async fn version(State(services): State<Arc<Services>>, method: Method) -> Respo
     }
     let view = services.member.node.reads().view();
     let (cluster, storage) = match view.cluster_version() {
-        // The storage version always equals the cluster version.
-        Some(version) => (version, version),
+        Some(version) => (version, storage_version(&view)),
         None => ("not_decided", "unknown"),
     };
     let body = format!(

@@ -96,6 +96,11 @@ impl Export {
         self.layout.map_or(0, |layout| layout.bytes())
     }
 
+    /// The version of etcd that the file is written for, if the cluster has one.
+    pub fn etcd_version(&self) -> Option<&str> {
+        schema::etcd_version(&self.view)
+    }
+
     /// Continues the snapshot. `pause` is called after each step to throttle the work.
     pub fn next(&mut self, pause: &mut dyn FnMut()) -> Result<Piece, Fault> {
         let unhashed = mem::take(&mut self.unhashed);

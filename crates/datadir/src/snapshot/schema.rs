@@ -104,12 +104,13 @@ impl From<StoredLease> for LeaseInfo {
 /// Gives the bytes of the name of a user or role.
 type Spell = fn(&str) -> Vec<u8>;
 
-/// The version of etcd that a file is written for: the cluster's while it may have etcd members.
-fn etcd_version(view: &ReadView) -> Option<&str> {
-    match view.etcd_members() {
+/// The version of etcd that a file is written for: the target of a downgrade, or the cluster's
+/// version while it may have etcd members.
+pub fn etcd_version(view: &ReadView) -> Option<&str> {
+    view.downgrade_target().or(match view.etcd_members() {
         EtcdMembers::None => Some(CLUSTER_VERSION),
         EtcdMembers::Ignored | EtcdMembers::Followed => view.cluster_version(),
-    }
+    })
 }
 
 fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
@@ -126,7 +127,9 @@ pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
         true => names::to_etcd,
         false => |name| name.into(),
     };
-    let version = view.cluster_version().map(|version| {
+    // The cluster version follows the target of a downgrade only after a moment.
+    let version = view.downgrade_target().or(view.cluster_version());
+    let version = version.map(|version| {
         let row = (CLUSTER_VERSION_KEY, version.as_bytes().to_vec());
         named(row)
     });
