@@ -42,7 +42,6 @@ impl Check {
     }
 }
 
-const START_MEMBER: &str = "Start it, or check the network and its certificates. Don't restart any other member until it is back.";
 const FREE_PREFIX: &str =
     "Remove keys with that prefix, or raise the quota with `sternpost limit set`.";
 /// A finding replaces this summary with the advice that fits the store.
@@ -98,7 +97,7 @@ checks! {
         "Free disk space, or look for I/O errors in the kernel's log.";
     Downgrade: warning "downgrade",
         ("A downgrade is enabled and unfinished."),
-        "Complete the downgrade, or run `etcdctl downgrade cancel`.";
+        "Run `etcdctl downgrade cancel`, or complete the downgrade. etcd can't start on a Sternpost member's files: save a snapshot, and restore it with the target version's etcdutl.";
     EndlessLeases: warning "endless-leases",
         ("A lease has a TTL above a year."),
         "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys.";
@@ -140,10 +139,10 @@ checks! {
         "Start it, or run `etcdctl member remove`.";
     MemberUnreachable: critical "member-unreachable",
         ("A voter doesn't answer its peers (critical)."),
-        START_MEMBER;
+        "Start it, or check the network and its certificates. Don't restart any other member until it is back.";
     LearnerUnreachable: warning "member-unreachable",
         ("A learner doesn't answer its peers (warning)."),
-        START_MEMBER;
+        "Start it, or check the network and its certificates. The quorum doesn't depend on it.";
     MixedMode: warning "mixed-mode",
         ("The cluster is in mixed mode, so it may still have etcd members. The finding says which members run etcd and which run Sternpost."),
         "Until mixed mode ends, take backups with `etcdctl snapshot save`. The mode ends once all members have run Sternpost for the time set by --sternpost-mixed-settle-time. It doesn't end while a member has --sternpost-keep-mixed.";
