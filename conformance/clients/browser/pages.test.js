@@ -129,6 +129,22 @@ test("the overview begins with the worst finding", async (t) => {
   assert.match(await page.textContent("main"), /^Overviewcritical: /);
 });
 
+test("the overview denies a backup only if it has asked every member", async (t) => {
+  const page = await openConsole(t, url, "root");
+  await page.route("**/Backups", (route) => route.fulfill({ json: {} }));
+  for (const [standby, backup] of [[{ lag: "7" }, "unknown"], [{ is_reachable: true }, "none"]]) {
+    await page.route("**/Report", async (route) => {
+      const report = await (await route.fetch()).json();
+      const members = [{ id: "1", name: "standby", is_learner: true, ...standby }];
+      await route.fulfill({ json: { ...report, members, last_backup_unix_secs: undefined } });
+    });
+    await page.go("overview");
+    await page.locator("section", { hasText: `Last backup${backup}` }).waitFor();
+    if (standby.lag) await page.getByRole("row", { name: "standby learner, unreachable up to 7" }).waitFor();
+  }
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
 async function inspect(page, name) {
   for (const [width, colorScheme] of [[1280, "dark"], [390, "light"], [390, "dark"], [1280, "light"]]) {
     await page.setViewportSize({ width, height: 760 });

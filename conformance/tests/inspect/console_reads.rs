@@ -2,7 +2,12 @@
 
 use super::{LIMIT, etcdctl, json, put_all, server};
 use serde_json::{Value, json};
-use sternpost_conformance::{http, target::Target, tls::credentials::Credentials, wait};
+use sternpost_conformance::{
+    cluster, http,
+    target::{Kind, Target},
+    tls::credentials::Credentials,
+    wait,
+};
 use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
 
 fn call(target: &Target, method: &str, body: &str) -> Value {
@@ -104,6 +109,32 @@ fn the_restorable_range_follows_the_archive() {
             (call(&target, "Backups", "")["ranges"][0]["last_revision"] == revision).then_some(())
         });
     }
+}
+
+#[test]
+fn the_last_backup_is_reported_without_the_member_that_took_it() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = cluster::Plan::new(Kind::Sternpost, 3)
+        .without_fsync()
+        .flag("--sternpost-console=read")
+        .flag(&format!(
+            "--sternpost-backup-url={}",
+            directory.path().display()
+        ))
+        .start();
+    let taker = wait::until("a backup", LIMIT, || {
+        (0..3).find(|nth| cluster.member(*nth).log_text().contains("saved a backup"))
+    });
+    // Without a quorum, no other member takes over the backups.
+    cluster.kill(taker);
+    cluster.kill((taker + 1) % 3);
+    let endpoint = cluster.endpoint((taker + 2) % 3);
+    let [_, report] = ["Backups", "Report"]
+        .map(|method| super::console::call(&Credentials::default(), endpoint, method, "").body);
+    assert!(
+        json(&report)["last_backup_unix_secs"].is_string(),
+        "{report}"
+    );
 }
 
 #[test]

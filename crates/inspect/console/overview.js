@@ -15,14 +15,22 @@ const REPORTS_KEPT = 90;
 const byName = (one, other) => (one.name ?? "").localeCompare(other.name ?? "");
 const figure = (title, value, ...more) => card(title, h("div", { class: "figure" }, value), more);
 
-function totals(state) {
-  const { db_bytes: used = 0, quota_bytes: quota, last_backup_unix_secs: backup } = state;
+/** `listed` is the list of backups: undefined until it arrives, and null if the listing has failed. */
+function lastBackup({ last_backup_unix_secs: time, members }, listed) {
+  if (time) return `${number(Math.max(0, Math.round((Date.now() / 1000 - time) / 60)))} min ago`;
+  if (listed === undefined) return "…";
+  const isCertain = listed && !listed.ranges && (listed.is_configured || members.every((it) => it.is_reachable));
+  return isCertain ? "none" : "unknown";
+}
+
+function totals(state, listed) {
+  const { db_bytes: used = 0, quota_bytes: quota } = state;
   const meter = quota && [h("meter", { value: used / quota, high: 0.8, "aria-label": "Quota used" }), note(`of ${size(quota)}`)];
   return [
     figure("Keys", number(state.keys), note(`revision ${number(state.revision)}`)),
     figure("Size", size(used), meter),
     figure("Alarms", state.alarms ? h("span", { class: "critical" }, [...new Set(state.alarms)].join(", ")) : "none"),
-    figure("Last backup", backup ? `${number(Math.max(0, Math.round((Date.now() / 1000 - backup) / 60)))} min ago` : "none"),
+    figure("Last backup", lastBackup(state, listed)),
   ];
 }
 
@@ -49,7 +57,8 @@ function charts(reports) {
 function memberRow(member, state) {
   const role = member.id === state.leader ? "leader" : member.is_learner ? "learner" : "follower";
   const trip = member.id === state.member_id ? "this member" : `${number((member.round_trip_micros ?? 0) / 1000)} ms`;
-  const live = member.is_reachable ? [role, number(member.lag), trip] : [h("span", { class: "critical" }, "unreachable"), "", ""];
+  const unreachable = h("span", { class: "critical" }, member.is_learner ? "learner, unreachable" : "unreachable");
+  const live = member.is_reachable ? [role, number(member.lag), trip] : [unreachable, member.lag ? `up to ${number(member.lag)}` : "", ""];
   return tableRow([name(member.name), ...live, member.version ?? "", id(member.id)]);
 }
 
@@ -74,10 +83,11 @@ export async function overview(_, __, signal) {
   const members = table(["Name", "Role", "Entries behind", "Round trip", "Version", "ID"], []);
   const current = h("div", {}, findings, figures, rates, card("Calls on all members", clusterTraffic(signal)), card("Members", members));
   let reports = [];
+  let listed;
   const show = (state) => {
     fill(status);
     current.hidden = false;
-    fill(figures, totals(state));
+    fill(figures, totals(state, listed));
     fill(rates, charts(reports));
     fill(members.querySelector("tbody"), state.members.sort(byName).map((member) => memberRow(member, state)));
   };
@@ -89,6 +99,6 @@ export async function overview(_, __, signal) {
   }, () => (current.hidden = true));
   poll(["Report", { diagnose: true }], DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, worstFirst(state)));
   const backups = h("div", {}, note("Listing the backups…"));
-  poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (listed) => fill(backups, restorable(listed)));
+  poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (answer) => fill(backups, restorable((listed = answer))), () => (listed = null));
   return [h("h1", {}, "Overview"), status, current, card("Restorable from backups", backups)];
 }

@@ -250,7 +250,7 @@ async fn backups(
     _: Actor,
     _: pb::BackupsRequest,
 ) -> Result<pb::BackupsResponse, Status> {
-    crate::backup::restorable(&services.member)
+    crate::backup::restorable(&services.member, &services.prober.states)
         .await
         .map_err(|error| {
             tracing::warn!(%error, "the backup location can't be listed");

@@ -4,10 +4,12 @@
 use super::list_catalog;
 use crate::member::Member;
 use sternpost_backup::{BackupPlan, Catalog, lineage};
+use sternpost_inspect::doctor::PeerStates;
 use sternpost_proto::sternpostpb::{BackupsResponse, RestorableRange};
 
-/// The restorable ranges of the cluster's current timeline.
-pub async fn restorable(member: &Member) -> anyhow::Result<BackupsResponse> {
+/// The restorable ranges of the cluster's current timeline. Tells `states` about its full backups,
+/// because the member that took them may be down.
+pub async fn restorable(member: &Member, states: &PeerStates) -> anyhow::Result<BackupsResponse> {
     let Some(plan) = BackupPlan::new(&member.config)? else {
         return Ok(BackupsResponse::default());
     };
@@ -17,6 +19,9 @@ pub async fn restorable(member: &Member) -> anyhow::Result<BackupsResponse> {
         Catalog::load(repository, Some(&format!("{cluster:016x}"))).await
     })
     .await?;
+    for full in catalog.get(timeline).into_iter().flat_map(|it| &it.fulls) {
+        states.note_backup(full.backup.name.unix_secs());
+    }
     Ok(BackupsResponse {
         is_configured: true,
         ranges: ranges(&catalog, timeline),
