@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use serde_json::{Value, json};
-use sternpost_inspect::rules::kind_name;
+use sternpost_inspect::{rules::kind_name, traffic::request_key};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 use sternpost_proto::sternpostpb::{
     BrowseRequest, ChangeLimitsRequest, HistoryRequest, LimitRule, SearchRequest,
@@ -71,6 +71,12 @@ pub fn describe_request(method: &str, message: &Bytes) -> Value {
         _ if method.starts_with("/sternpostpb.Inspect/") => describe_inspect_call(name, message),
         _ => describe_lock_call(name, message),
     }
+}
+
+/// Describes a request of which only the beginning is left, by its first key.
+pub fn describe_head(method: &str, head: &[u8]) -> Value {
+    let (_, name) = method.rsplit_once('/').unwrap_or(("", method));
+    request_key(name, head).map_or(Value::Null, |key| span(key, b""))
 }
 
 /// Decodes a transaction for a log or a trace. `None` if it is malformed or has too many operations.

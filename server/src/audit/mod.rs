@@ -11,7 +11,7 @@ mod describe;
 mod file;
 
 pub use context::AuditContext;
-pub use describe::{decode_short_txn, describe_request, describe_watch};
+pub use describe::{decode_short_txn, describe_head, describe_request, describe_watch};
 
 use file::LogFile;
 use prometheus::IntCounter;

@@ -151,6 +151,11 @@ impl Call {
         self.state.lock().recorder.waiting_row()
     }
 
+    /// Records the length of the only response of a call, before it is sent.
+    pub fn record_reply(&self, bytes: usize) {
+        self.state.lock().recorder.reply_bytes = bytes;
+    }
+
     /// Records the size of response messages.
     pub fn record_sent(&self, bytes: u64) {
         self.state.lock().recorder.record_sent(bytes);
@@ -161,11 +166,11 @@ impl Call {
         self.state.lock().recorder.finish(code);
     }
 
-    /// Whether a response has to bypass tonic's buffer.
-    pub fn is_large<A: Message>(&self, reply: &Reply<A>) -> bool {
+    /// Whether a response of this length has to bypass tonic's buffer.
+    pub fn is_large(&self, bytes: usize) -> bool {
         match self.method.streams {
-            true => reply.len() > STREAM_MESSAGE_BYTES,
-            false => self.account.needs_reservation(reply.len()),
+            true => bytes > STREAM_MESSAGE_BYTES,
+            false => self.account.needs_reservation(bytes),
         }
     }
 

@@ -60,10 +60,12 @@ where
     async move {
         let (context, message) = opened?;
         context.authorize().await?;
-        let reply = handler(service, context.actor, parse(message)?)
+        let reply: Reply<A> = handler(service, context.actor, parse(message)?)
             .await?
             .into();
-        Ok(tonic::Response::new(match context.call.is_large(&reply) {
+        let bytes = reply.len();
+        context.call.record_reply(bytes);
+        Ok(tonic::Response::new(match context.call.is_large(bytes) {
             true => context.call.put_large(reply),
             false => reply,
         }))
@@ -172,7 +174,7 @@ impl<A: Message> Stream for Replies<A> {
         let Some(reply) = ready!(this.replies.as_mut().poll_next(cx)?) else {
             return Poll::Ready(None);
         };
-        this.was_large = this.call.is_large(&reply);
+        this.was_large = this.call.is_large(reply.len());
         Poll::Ready(Some(Ok(match this.was_large {
             true => this.call.put_large(reply),
             false => reply,

@@ -12,7 +12,7 @@ use std::{net::SocketAddr, sync::Arc, time::Instant};
 use sternpost_auth::Credentials;
 use sternpost_inspect::{
     Caller, ClientMeter,
-    traffic::{REQUEST_HEAD_BYTES, Traffic, flow, request_key},
+    traffic::{Traffic, flow, request_key},
 };
 use sternpost_metrics::Method;
 use sternpost_proto::sternpostpb::TrafficRow;
@@ -28,6 +28,8 @@ pub struct CallRecorder {
     /// The request message, or only the beginning of a long one.
     message: Bytes,
     message_bytes: usize,
+    /// The length of the only response of a unary call.
+    pub reply_bytes: usize,
     /// Whether the metrics count the call as started.
     is_counted: bool,
     finished: bool,
@@ -73,6 +75,7 @@ impl CallRecorder {
             slow,
             message: Bytes::new(),
             message_bytes: 0,
+            reply_bytes: 0,
             finished: false,
             audit_entry: None,
             meter: None,
@@ -106,7 +109,7 @@ impl CallRecorder {
         self.message_bytes = message.len();
         self.message = match message.len() {
             ..=MESSAGE_BYTES_MAX => message.clone(),
-            _ => Bytes::copy_from_slice(&message[..REQUEST_HEAD_BYTES]),
+            _ => Bytes::copy_from_slice(&message[..MESSAGE_BYTES_MAX]),
         };
     }
 
@@ -172,19 +175,14 @@ impl CallRecorder {
             slowest_micros: micros,
             ..TrafficRow::default()
         });
-        if self.message_bytes > MESSAGE_BYTES_MAX {
-            self.slow.check(self.slow_call(&Bytes::new()), code, took);
-        } else {
-            self.slow.check(self.slow_call(&self.message), code, took);
-        }
-    }
-
-    fn slow_call<'a>(&'a self, message: &'a Bytes) -> SlowCall<'a> {
-        SlowCall {
+        let call = SlowCall {
             method: &self.method,
-            message,
+            message: &self.message,
+            request_bytes: self.message_bytes,
+            response_bytes: self.reply_bytes,
             remote: self.origin.remote,
-        }
+        };
+        self.slow.check(call, code, took);
     }
 
     fn observe(&self, counts: impl FnOnce() -> TrafficRow) {

@@ -1,16 +1,15 @@
 //! Warnings about slow calls. They use etcd's log texts, because operators search for those.
 
 use super::is_read_only;
-use crate::audit::describe_request;
+use crate::audit::{describe_head, describe_request};
 use bytes::Bytes;
 use prost::Message as _;
-use serde_json::Value;
 use std::{net::SocketAddr, time::Duration};
 use sternpost_metrics::Method;
 use sternpost_proto::etcdserverpb::TxnRequest;
 use tonic::Code;
 
-/// Longer request messages aren't kept for the warning.
+/// Of a longer request message, only this much is kept for the warning. That includes its first key.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
 /// Thresholds above which a call is logged as slow.
@@ -27,8 +26,12 @@ pub struct SlowCallLog {
 pub struct SlowCall<'a> {
     /// Its method.
     pub method: &'a Method,
-    /// Its request. Empty if that was too long to keep.
+    /// Its request, or the beginning of a long one.
     pub message: &'a Bytes,
+    /// The length of the whole request.
+    pub request_bytes: usize,
+    /// The length of the response.
+    pub response_bytes: usize,
     /// The client's address, unless it uses a Unix socket.
     pub remote: Option<SocketAddr>,
 }
@@ -53,14 +56,17 @@ impl SlowCallLog {
         let SlowCall {
             method,
             message,
+            request_bytes,
+            response_bytes,
             remote,
         } = call;
         let remote = remote.map(tracing::field::display);
-        let request = match message.is_empty() {
-            true => Value::Null,
-            false => describe_request(&method.path, message),
+        let whole = (message.len() == request_bytes).then_some(message);
+        let request = match whole {
+            Some(message) => describe_request(&method.path, message),
+            None => describe_head(&method.path, message),
         };
-        if let Some(prefix) = read(&method.path, message)
+        if let Some(prefix) = read(&method.path, whole)
             && took > self.read
         {
             method.slow_reads.inc();
@@ -70,6 +76,8 @@ impl SlowCallLog {
                 prefix,
                 remote,
                 request = %request,
+                "request size" = request_bytes,
+                "response size" = response_bytes,
                 "apply request took too long"
             );
         }
@@ -80,6 +88,8 @@ impl SlowCallLog {
                 "response type" = method.path,
                 code = ?code,
                 "expected-duration" = ?self.call,
+                "request size" = request_bytes,
+                "response size" = response_bytes,
                 "request content" = %request,
                 "request stats"
             );
@@ -88,10 +98,11 @@ impl SlowCallLog {
 }
 
 /// The `prefix` field of etcd's warning about a slow read; `None` for other calls.
-fn read(path: &str, message: &Bytes) -> Option<&'static str> {
+fn read(path: &str, message: Option<&Bytes>) -> Option<&'static str> {
     match path {
         "/etcdserverpb.KV/Range" => Some("read-only range "),
-        "/etcdserverpb.KV/Txn" if !message.is_empty() => {
+        "/etcdserverpb.KV/Txn" => {
+            let message = message.filter(|it| !it.is_empty())?;
             let txn = TxnRequest::decode(message.clone()).ok()?;
             is_read_only(&txn).then_some("read-only txn ")
         }
@@ -131,6 +142,8 @@ mod tests {
                 SlowCall {
                     method,
                     message,
+                    request_bytes: message.len(),
+                    response_bytes: 0,
                     remote: None,
                 },
                 Code::Ok,

@@ -27,8 +27,6 @@ const FLOWS_MAX: usize = 4096;
 const KEYS_MAX: usize = 20;
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 256;
-/// This much of a request is enough to find its key.
-pub const REQUEST_HEAD_BYTES: usize = KEY_BYTES_MAX + 16;
 
 /// The open observations of a member.
 #[derive(Default)]

@@ -4,19 +4,25 @@ use sternpost_proto::delimited_fields;
 
 /// The key of a range, put or deletion, or the first key of a transaction. A lock has its name.
 pub fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
+    match method {
+        "Range" | "RangeStream" | "Put" | "DeleteRange" | "Lock" | "Unlock" => field(request, 1),
+        "Txn" => first_key(request),
+        _ => None,
+    }
+}
+
+fn first_key(mut txn: &[u8]) -> Option<&[u8]> {
     const COMPARE: u32 = 1;
     const COMPARED_KEY: u32 = 3;
     const NESTED_TXN: u32 = 4;
-    match method {
-        "Range" | "RangeStream" | "Put" | "DeleteRange" | "Lock" | "Unlock" => field(request, 1),
-        "Txn" => match delimited_fields(request).next()? {
-            (COMPARE, compare) => field(compare, COMPARED_KEY),
+    loop {
+        txn = match delimited_fields(txn).next()? {
+            (COMPARE, compare) => return field(compare, COMPARED_KEY),
             (_, operation) => match delimited_fields(operation).next()? {
-                (NESTED_TXN, _) => None,
-                (_, request) => field(request, 1),
+                (NESTED_TXN, nested) => nested,
+                (_, request) => return field(request, 1),
             },
-        },
-        _ => None,
+        };
     }
 }
 
