@@ -44,7 +44,11 @@ impl Reserve {
     /// Opening a store needs less than this. A running member keeps this much, even on a full volume.
     pub const START_BYTES: u64 = 1 << 20;
 
-    pub(crate) fn of(store: &Path) -> Self {
+    /// btrfs frees an extent only as a whole, so the file is allocated in pieces of this size.
+    const PIECE_BYTES: u64 = 1 << 20;
+
+    /// The reserve of the store in this directory.
+    pub fn of(store: &Path) -> Self {
         Self(store.join("RESERVE"))
     }
 
@@ -64,23 +68,31 @@ impl Reserve {
         if bytes <= self.bytes() {
             return file.set_len(bytes);
         }
-        match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+        let allocate = |offset: u64| {
+            let length = (bytes - offset).min(Self::PIECE_BYTES);
+            fallocate(&file, FallocateFlags::empty(), offset, length)
+        };
+        match (0..bytes)
+            .step_by(Self::PIECE_BYTES as usize)
+            .try_for_each(allocate)
+        {
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             result => Ok(result?),
         }
     }
 
     /// Frees all but `kept_bytes`. If that fails, so does the work that needs the space.
-    pub(crate) fn release(&self, kept_bytes: u64) {
+    pub fn release(&self, kept_bytes: u64) {
         if self.bytes() > kept_bytes {
             let _ = self.resize(kept_bytes);
         }
     }
 
-    /// Frees the space for opening the store, if the volume lacks it.
-    pub(crate) fn release_for_start(&self) {
+    /// Frees the space for opening the store or the log, if the volume lacks it.
+    pub fn release_for_start(&self) {
         if free_bytes(&self.0).is_some_and(|free| free < Self::START_BYTES) {
-            self.release(self.bytes().saturating_sub(Self::START_BYTES));
+            let kept_bytes = self.bytes().saturating_sub(Self::START_BYTES);
+            self.release(kept_bytes - kept_bytes % Self::PIECE_BYTES);
         }
     }
 }

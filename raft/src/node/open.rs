@@ -14,20 +14,15 @@ use crate::{
     types::{Acknowledged, Bootstrap, OpenError, log_id},
     wal::{LogStore, Recovered, SEGMENT_BYTES, WalOptions},
 };
-use std::sync::Arc;
+use std::{io::ErrorKind, sync::Arc};
+use sternpost_storage::Reserve;
 
 impl RaftNode {
     /// Opens the log and the state machine, replays the entries that a crash left unapplied, and
     /// starts the node's threads. Returns before a leader is elected.
     pub fn open(mut options: NodeOptions) -> Result<Self, OpenError> {
         let faults = FaultReporter::new(options.storage.pace.clone(), options.observer.clone());
-        let wal = WalOptions {
-            dir: options.wal_dir.clone(),
-            segment_bytes: SEGMENT_BYTES,
-            identity: Some(options.bootstrap.identity()),
-            unsafe_no_fsync: options.unsafe_no_fsync,
-        };
-        let (log, recovered) = LogStore::open(&wal, Arc::new(faults.clone()))?;
+        let (log, recovered) = open_log(&options, &faults)?;
         let log = log.with_guard(options.append_guard.clone());
         log.limit_cache(options.recent_bytes_max());
         let identity = recovered.identity;
@@ -52,6 +47,33 @@ impl RaftNode {
             }
         }
     }
+}
+
+/// Opens the log. That overwrites its end, which needs free space on a copy-on-write file system.
+fn open_log(
+    options: &NodeOptions,
+    faults: &FaultReporter,
+) -> Result<(LogStore, Recovered), OpenError> {
+    let wal = WalOptions {
+        dir: options.wal_dir.clone(),
+        segment_bytes: SEGMENT_BYTES,
+        identity: Some(options.bootstrap.identity()),
+        unsafe_no_fsync: options.unsafe_no_fsync,
+    };
+    let store = crate::state::Stores::new(&options.storage.path).newest();
+    let reserve = store.ok().map(|it| Reserve::of(&it));
+    reserve.iter().for_each(Reserve::release_for_start);
+    LogStore::open(&wal, Arc::new(faults.clone())).inspect_err(|error| {
+        // If that wasn't enough, the next start gets the whole reserve.
+        if let (OpenError::Io { source, .. }, Some(reserve)) = (error, &reserve)
+            && matches!(
+                source.kind(),
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+            )
+        {
+            reserve.release(0);
+        }
+    })
 }
 
 /// Returns the refusal if an earlier run has found that this directory contains an older copy of the

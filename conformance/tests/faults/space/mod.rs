@@ -202,6 +202,36 @@ async fn root_does_not_fill_btrfs() {
     wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
 }
 
+/// btrfs needs space even to overwrite a file, and frees an extent only as a whole.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_starts_on_full_btrfs() {
+    let Some(space) = ok_or_skip(Space::btrfs(256 * MIB)) else {
+        return;
+    };
+    let data = space.path().join("data");
+    let mut target = Plan::new(Kind::Sternpost).data_dir(&data).start();
+    put_random(&mut target.client().await, 0).await;
+    wait::until("there is a reserve", RETRY_LIMIT, || {
+        let reserve = std::fs::metadata(data.join("member/state/RESERVE")).ok()?;
+        (reserve.len() >= 4 * MIB).then_some(())
+    });
+    target.kill();
+    // A commit of the file system frees some more space.
+    for ballast in ["a", "b", "c"] {
+        let mut file = std::fs::File::create(space.path().join(ballast)).expect("it is mounted");
+        std::io::copy(&mut std::io::repeat(0), &mut file).expect_err("the volume fills up");
+        let sync = std::process::Command::new("sync")
+            .arg("-f")
+            .arg(space.path())
+            .status();
+        assert!(sync.is_ok_and(|it| it.success()));
+    }
+    target.restart();
+    let mut client = target.client().await;
+    assert_eq!(count(&mut client).await, 1);
+    delete_from(&mut client, 0).await;
+}
+
 /// The rewrite fails after ten seconds. A rest in proportion to that would exceed `RETRY_LIMIT`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_rewrite_does_not_rest_while_puts_wait() {
