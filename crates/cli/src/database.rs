@@ -33,7 +33,7 @@ pub fn of_etcd(data_dir: &Path) -> anyhow::Result<Option<PathBuf>> {
 pub fn defragment(path: &Path) -> anyhow::Result<(u64, u64)> {
     let at = |path: &Path, error: io::Error| anyhow!("{}: {error}", path.display());
     // A running etcd holds a lock on its database file, so `try_lock` detects it.
-    let original = fs::File::open(path).map_err(|error| at(path, error))?;
+    let original = open_for_lock(path).map_err(|error| at(path, error))?;
     original.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => anyhow!(
             "{} is in use by another process: stop the member first",
@@ -58,6 +58,12 @@ pub fn defragment(path: &Path) -> anyhow::Result<(u64, u64)> {
     written?;
     let after = fs::metadata(path).map_err(|error| at(path, error))?.len();
     Ok((before, after))
+}
+
+/// NFS turns an exclusive lock into a byte-range lock, which needs a file that is open for writing.
+fn open_for_lock(path: &Path) -> io::Result<fs::File> {
+    let writable = fs::File::options().read(true).write(true).open(path);
+    writable.or_else(|_| fs::File::open(path))
 }
 
 fn write(rows: &File, copy: &Path) -> anyhow::Result<()> {
@@ -156,6 +162,13 @@ mod tests {
         assert_eq!(file.value("meta", "b").unwrap().unwrap(), b"2");
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn the_database_is_opened_for_the_lock_that_nfs_takes() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = open_for_lock(&database(dir.path())).unwrap();
+        rustix::fs::fcntl_lock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
     }
 
     /// A directory named `state.1` also shows that Sternpost has taken over. The store directory
