@@ -28,5 +28,5 @@ size=$(du -sk "$root" | cut -f1)
 mkdir "$root/DEBIAN"
 sed -e "s/@VERSION@/$version/; s/@ETCD_VERSION@/$etcd_version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$size/" \
     -e "s/@GLIBC@/$glibc/" deploy/debian/control >"$root/DEBIAN/control"
-install -m 0755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
+install -m 0755 deploy/debian/{preinst,postinst,prerm,postrm} "$root/DEBIAN"
 dpkg-deb --root-owner-group --build "$root" "$target"

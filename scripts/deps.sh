@@ -115,6 +115,7 @@ test)
     has valgrind || optional+=(valgrind)
     has mkfs.ext4 || optional+=(e2fsprogs)
     has mkfs.btrfs || optional+=(btrfs-progs)
+    has qemu-x86_64 || optional+=(qemu-user)
     ;;
 lint)
     check_go

@@ -44,6 +44,34 @@ package_installs_without_etcd() {
     eventually prints '*ready to serve client requests*' journalctl "_PID=$(unit MainPID)"
 }
 
+# First under the unit's own filter, then under a stricter one that kills at a forbidden call.
+load_passes_the_filters() {
+    local stricter=/etc/systemd/system/etcd.service.d/stricter.conf
+    load_is_served
+    mkdir -p "$(dirname $stricter)"
+    printf '%s\n' '[Service]' 'SystemCallFilter=~@privileged @resources' 'SystemCallErrorNumber=' >$stricter
+    systemctl daemon-reload
+    systemctl restart etcd
+    load_is_served
+    rm $stricter
+    systemctl daemon-reload
+    systemctl restart etcd
+    await_ready
+}
+
+load_is_served() {
+    local pid
+    await_ready
+    pid=$(unit MainPID)
+    grep -x 'Seccomp:.2' "/proc/$pid/status"
+    # Each URL is one put of the key `load`.
+    curl --no-progress-meter --fail --fail-early --parallel --parallel-immediate --parallel-max 300 \
+        --data '{"key":"bG9hZA=="}' 'http://127.0.0.1:2379/v3/kv/put?[1-20000]' >/dev/null
+    etcdctl snapshot save /var/tmp/load.db
+    etcdctl defrag
+    prints "$pid" unit MainPID
+}
+
 removed_member_stays_stopped() {
     local id peer=http://127.0.0.1:3380 url=http://127.0.0.1:3379
     id=$(etcdctl member list | cut -d, -f1)

@@ -42,6 +42,10 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
             .arg("Version"),
     );
     assert_identifies_the_build(&version.replace('~', "-"));
+    run(Command::new("dpkg-deb")
+        .arg("--info")
+        .arg(package.path())
+        .arg("preinst"));
     assert_has_manuals_and_notices(&tree.join("usr/share"));
     assert!(tree.join("usr/share/sternpost/etcd.default").is_file());
 }

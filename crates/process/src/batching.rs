@@ -6,10 +6,14 @@
 //! free core or for the end of a time slice, and its batch grows meanwhile. Unlike a fixed pause,
 //! this delays nothing while a core is idle.
 
+use crate::seccomp;
 use parking_lot::Mutex;
 use std::{
     cell::Cell,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -22,6 +26,13 @@ const HEAVY_FOR: Duration = Duration::from_millis(100);
 
 /// The write load of this process.
 pub static WRITE_LOAD: WriteLoad = WriteLoad::new();
+
+/// Whether the process's system call filter, if any, lets threads change their policy.
+#[expect(unsafe_code, reason = "the check forks")]
+static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
+    // SAFETY: the closure makes only system calls.
+    unsafe { seccomp::allows(|| policy(0) >= 0 && set_policy(libc::SCHED_BATCH)) }
+});
 
 thread_local! {
     /// Whether the load was heavy when this thread last adapted to it.
@@ -68,7 +79,8 @@ impl WriteLoad {
     }
 
     fn adapt_at(&self, now: impl FnOnce() -> Instant) {
-        let is_heavy = self.may_be_heavy.load(Relaxed) && self.is_heavy_at(now());
+        // The filter comes first, so that the fork happens at the start, while the process is small.
+        let is_heavy = *IS_ALLOWED && self.may_be_heavy.load(Relaxed) && self.is_heavy_at(now());
         match (WAS_HEAVY.replace(is_heavy), is_heavy) {
             (false, true) => change_policy(libc::SCHED_OTHER, libc::SCHED_BATCH),
             (true, false) => change_policy(libc::SCHED_BATCH, libc::SCHED_OTHER),
@@ -101,17 +113,20 @@ fn policy(thread: libc::pid_t) -> libc::c_int {
 
 /// Changes the calling thread's policy if it is `from`. Does nothing if the operator has chosen a
 /// policy, which the main thread then has.
-#[expect(unsafe_code, reason = "rustix has no scheduling policies")]
 fn change_policy(from: libc::c_int, to: libc::c_int) {
     let main_thread = std::process::id().cast_signed();
-    if policy(main_thread) != libc::SCHED_OTHER || policy(0) != from {
-        return;
-    }
-    // SAFETY: `sched_param` consists of integers, and both policies require zeros. The kernel only
-    // reads it.
-    if unsafe { libc::sched_setscheduler(0, to, &std::mem::zeroed()) } != 0 {
+    let is_due = *IS_ALLOWED && policy(main_thread) == libc::SCHED_OTHER && policy(0) == from;
+    if is_due && !set_policy(to) {
         tracing::debug!("can't change the scheduling policy of a thread");
     }
+}
+
+/// Sets the calling thread's policy, and returns whether that has succeeded.
+#[expect(unsafe_code, reason = "rustix has no scheduling policies")]
+fn set_policy(policy: libc::c_int) -> bool {
+    // SAFETY: `sched_param` consists of integers, and our policies require zeros. The kernel only
+    // reads it.
+    unsafe { libc::sched_setscheduler(0, policy, &std::mem::zeroed()) == 0 }
 }
 
 #[cfg(test)]
@@ -150,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_policy_that_the_operator_has_chosen_is_kept() {
-        change_policy(libc::SCHED_OTHER, libc::SCHED_IDLE);
+        assert!(set_policy(libc::SCHED_IDLE));
         let policy = policy_after(&WriteLoad::new(), &[1000], Duration::ZERO);
         assert_eq!(policy, libc::SCHED_IDLE);
     }

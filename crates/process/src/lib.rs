@@ -4,7 +4,10 @@
 //! The server and all offline commands use this crate. It holds no member state.
 
 pub mod batching;
+#[cfg(all(target_arch = "x86_64", target_feature = "sse4.2"))]
+mod cpu;
 pub mod descriptors;
 pub mod logging;
 pub mod memory;
 pub mod progress;
+mod seccomp;
