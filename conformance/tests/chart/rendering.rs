@@ -210,3 +210,32 @@ fn members_trust_the_ca_in_their_secret() {
     assert!(rendered(&[tls]).contains("certs/peer/ca.crt"));
     assert!(!rendered(&[tls, others]).contains("certs/peer/ca.crt"));
 }
+
+/// Otherwise the Services lose the running pods, and the new StatefulSet doesn't adopt them.
+#[test]
+fn the_move_from_bitnamis_version_8_gives_the_old_pods_all_selected_labels() {
+    let Some(_) = helm() else { return };
+    let page = sternpost_conformance::binaries::root().join("docs/start/kubernetes.md");
+    let page = fs::read_to_string(page).unwrap();
+    let step = page.lines().find(|it| it.contains("kubectl label"));
+    let (name, value) = step
+        .unwrap()
+        .rsplit(' ')
+        .next()
+        .unwrap()
+        .split_once('=')
+        .unwrap();
+    let labels = json!({
+        "app.kubernetes.io/name": "etcd",
+        "app.kubernetes.io/instance": "my",
+        name: value,
+    });
+    let manifests = Manifests::render(&[]).unwrap();
+    assert_eq!(
+        manifests.one("StatefulSet")["spec"]["selector"]["matchLabels"],
+        labels
+    );
+    for service in manifests.all("Service") {
+        assert_eq!(service["spec"]["selector"], labels);
+    }
+}
