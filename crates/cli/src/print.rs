@@ -46,7 +46,7 @@ pub fn check(form: &str) -> Result<(), Failure> {
         form if FORMATS.contains(&form) => Ok(()),
         _ => Err("unsupported output format"),
     }
-    .map_err(|text| Failure::Format(text.to_owned()))
+    .map_err(|text| Failure::Format(format!("{text}: use simple, table, fields or json")))
 }
 
 /// Formats a result.
@@ -196,7 +196,8 @@ mod tests {
             ("yaml", "unsupported output format"),
         ] {
             let refused = super::text(form, &fields).unwrap_err();
-            assert_eq!((refused.code(), refused.text()), (4, why));
+            let why = format!("{why}: use simple, table, fields or json");
+            assert_eq!((refused.code(), refused.text()), (4, why.as_str()));
         }
     }
 

@@ -1,6 +1,6 @@
 //! `--feature-gates`: etcd's feature gates, and which of them have an effect in Sternpost.
 
-use super::values::{Format, ValueError};
+use super::values::{Format, ValueError, one_of};
 
 /// The maturity of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +131,10 @@ impl Features {
                     let at = GATES
                         .iter()
                         .position(|gate| gate.name == name)
-                        .ok_or_else(|| format!("unrecognized feature gate: {name}"))?;
+                        .ok_or_else(|| {
+                            let names = one_of(&GATES.map(|gate| gate.name));
+                            format!("unrecognized feature gate: {name}: use {names}")
+                        })?;
                     (on[at], given[at]) = (value, true);
                 }
             }
@@ -172,10 +175,9 @@ mod tests {
 
     #[test]
     fn unknown_gates_stop_the_start() {
-        assert_eq!(
-            Features::parse("Nope=true"),
-            Err("unrecognized feature gate: Nope".into())
-        );
+        let refused = Features::parse("Nope=true").unwrap_err().to_string();
+        assert!(refused.starts_with("unrecognized feature gate: Nope: use "));
+        assert!(GATES.iter().all(|gate| refused.contains(gate.name)));
         assert!(Features::parse("LeaseCheckpoint").is_err());
         assert!(Features::parse("LeaseCheckpoint=maybe").is_err());
     }

@@ -91,6 +91,9 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
     let is_single_member = !reader.given.contains("initial-cluster");
     let derived = |mut config: Config| {
         config.derive();
+        if check_only {
+            config.log_for_check();
+        }
         if is_single_member {
             config.set_single_member();
         }
@@ -135,12 +138,13 @@ fn scan(arguments: &[String]) -> Result<BTreeMap<String, String>, EarlyExit> {
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         let Some(stripped) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
-            return Err(unexpected_argument(word));
+            return Err(unexpected_argument(word, &values));
         };
         if word == "--" {
-            return words
-                .next()
-                .map_or(Ok(values), |word| Err(unexpected_argument(word)));
+            match words.next() {
+                Some(word) => return Err(unexpected_argument(word, &values)),
+                None => break,
+            }
         }
         if stripped.is_empty() || stripped.starts_with(['-', '=']) {
             return Err(EarlyExit::Usage(format!("bad flag syntax: {word}")));
@@ -185,9 +189,13 @@ fn unknown_flag(name: &str) -> EarlyExit {
     EarlyExit::Usage(format!("flag provided but not defined: -{name}{hint}"))
 }
 
-fn unexpected_argument(word: &str) -> EarlyExit {
+fn unexpected_argument(word: &str, earlier_flags: &BTreeMap<String, String>) -> EarlyExit {
+    let mut config = Box::<Config>::default();
+    if earlier_flags.contains_key("check-config") {
+        config.log_for_check();
+    }
     EarlyExit::Refuse {
-        config: Box::default(),
+        config,
         notices: Vec::new(),
         is_bad_value: false,
         why: invalid_config(format!(

@@ -141,7 +141,7 @@ fn usage_errors_exit_with_code_2() {
         ),
         (
             "--initial-cluster-state=foo",
-            "invalid value \"foo\" for flag -initial-cluster-state: invalid value",
+            "invalid value \"foo\" for flag -initial-cluster-state: use new or existing",
         ),
         (
             "--listen-client-urls=nope",
@@ -156,10 +156,6 @@ fn usage_errors_exit_with_code_2() {
             "--advertise-client-urls=http://root:secret@${IP}:2379",
             "invalid value \"http://root:xxxxx@${IP}:2379\" for flag -advertise-client-urls: \
              parse \"http://root:xxxxx@${IP}:2379\": invalid character \"{\" in host name",
-        ),
-        (
-            "--feature-gates=Nope=true",
-            "invalid value \"Nope=true\" for flag -feature-gates: unrecognized feature gate: Nope",
         ),
         (
             "--feature-gates=LeaseCheckpoint",
@@ -200,7 +196,7 @@ fn inconsistent_flags_get_one_line_and_code_1() {
         ),
         (
             "--auto-compaction-mode=foo",
-            "--auto-compaction-mode: unknown auto-compaction-mode \"foo\"",
+            "--auto-compaction-mode: unknown auto-compaction-mode \"foo\": use periodic or revision",
         ),
         (
             "--auto-compaction-retention=x",
@@ -302,6 +298,24 @@ fn local_address_is_the_first_usable_advertised_ip() {
     assert_eq!(config(urls).member_address(), None);
     let asked = config(&format!("{urls} --feature-gates=SetMemberLocalAddr=true"));
     assert_eq!(asked.member_address(), Some([10, 0, 0, 5].into()));
+}
+
+#[test]
+fn a_setting_with_fixed_values_names_them_in_its_refusal() {
+    let mut refusals = 0;
+    for flag in crate::flags::FLAGS.iter() {
+        let values: Vec<&str> = flag.placeholder.split('|').collect();
+        let is_word = |value: &&str| {
+            value.starts_with(char::is_alphabetic) && value.chars().all(char::is_alphanumeric)
+        };
+        // As in etcd, `--metrics` accepts any word.
+        if values.len() > 1 && values.iter().all(is_word) && flag.name != "metrics" {
+            let (_, why) = refused(&format!("--{}=other", flag.name), &[]);
+            assert!(values.iter().all(|it| why.contains(it)), "{why}");
+            refusals += 1;
+        }
+    }
+    assert!(refusals > 7);
 }
 
 #[test]

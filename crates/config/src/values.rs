@@ -280,6 +280,14 @@ impl Format for Urls {
     }
 }
 
+/// Lists the allowed values, as in `a, b or c`.
+pub fn one_of(values: &[&str]) -> String {
+    match values {
+        [others @ .., last] if !others.is_empty() => format!("{} or {last}", others.join(", ")),
+        _ => values.concat(),
+    }
+}
+
 macro_rules! choice {
     (
         $(#[$doc:meta])*
@@ -291,6 +299,13 @@ macro_rules! choice {
         pub enum $name { $($(#[$variant_doc])* $variant),+ }
 
         impl $name {
+            /// The error for any other value: etcd's words, if it has some, and the allowed values.
+            // Some of the enums that this macro generates have no error, or one that lists the values.
+            #[allow(dead_code)]
+            fn refusal(prefix: &str) -> ValueError {
+                format!("{prefix}use {}", one_of(&[$($text),+])).into()
+            }
+
             /// The value as the flag spells it.
             // `text` is unused in some of the enums that this macro generates.
             #[allow(dead_code)]
@@ -322,7 +337,7 @@ choice!(
         /// Revisions.
         Revision = "revision",
     }
-    late: true, else |text| Err(format!("unknown auto-compaction-mode {text:?}").into())
+    late: true, else |text| Err(Self::refusal(&format!("unknown auto-compaction-mode {text:?}: ")))
 );
 choice!(
     /// The compression of the history.
@@ -334,7 +349,7 @@ choice!(
         /// Smaller.
         Zstd = "zstd",
     }
-    late: false, else |_| Err("expected keep, lz4 or zstd".into())
+    late: false, else |_| Err(Self::refusal(""))
 );
 choice!(
     /// What a cluster without data does if it has backups.
@@ -346,7 +361,7 @@ choice!(
         /// It restores the newest state.
         Restore = "restore",
     }
-    late: false, else |_| Err("expected wait, restore or ignore".into())
+    late: false, else |_| Err(Self::refusal(""))
 );
 
 choice!(
@@ -357,7 +372,7 @@ choice!(
         /// It joins a running cluster.
         Existing = "existing",
     }
-    late: false, else |_| Err("invalid value".into())
+    late: false, else |_| Err(Self::refusal(""))
 );
 choice!(
     /// The minimum severity of logged messages.
@@ -380,7 +395,7 @@ choice!(
         "warning" => Ok(Self::Warn),
         "dpanic" => Ok(Self::Panic),
         lower if lower != text => Self::parse(lower),
-        _ => Err(format!("unrecognized level: {text:?}").into()),
+        _ => Err(Self::refusal(&format!("unrecognized level: {text:?}: "))),
     }
 );
 choice!(
@@ -393,7 +408,7 @@ choice!(
         /// The console can also put and delete keys.
         Write = "write",
     }
-    late: false, else |_| Err("it must be off, read or write".into())
+    late: false, else |_| Err(Self::refusal(""))
 );
 
 choice!(
@@ -501,7 +516,9 @@ mod tests {
         }
         assert_eq!(
             LogLevel::parse("loud"),
-            Err("unrecognized level: \"loud\"".into())
+            Err(
+                "unrecognized level: \"loud\": use debug, info, warn, error, panic or fatal".into()
+            )
         );
     }
 

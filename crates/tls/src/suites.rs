@@ -42,6 +42,10 @@ const NAMED: [(&str, u16); 27] = [
     ("TLS_CHACHA20_POLY1305_SHA256", 0x1303),
 ];
 
+/// The suites of TLS 1.2 that are not ignored as weak.
+const SUPPORTED: &str =
+    "TLS_ECDHE_{RSA,ECDSA}_WITH_{AES_128_GCM_SHA256,AES_256_GCM_SHA384,CHACHA20_POLY1305_SHA256}";
+
 /// The TLS versions and algorithms for all connections.
 #[derive(Clone, Debug)]
 pub struct Suites {
@@ -86,8 +90,7 @@ impl Suites {
         match usable {
             Ok(_) => Ok(suites),
             Err(_) => Err(anyhow!(
-                "--cipher-suites={} has no supported suite for TLS 1.2: add one of \
-                 TLS_ECDHE_{{RSA,ECDSA}}_WITH_AES_{{128_GCM_SHA256,256_GCM_SHA384}}",
+                "--cipher-suites={} has no supported suite for TLS 1.2: add one of {SUPPORTED}",
                 config.cipher_suites.join(",")
             )),
         }
@@ -99,7 +102,7 @@ fn named(names: &[String]) -> anyhow::Result<Vec<u16>> {
         let known = NAMED.iter().find(|(known, _)| known == name);
         known
             .map(|(_, number)| *number)
-            .ok_or_else(|| anyhow!("unexpected TLS cipher suite {name:?}"))
+            .ok_or_else(|| anyhow!("unexpected TLS cipher suite {name:?}: use {SUPPORTED}"))
     };
     names.iter().map(number).collect()
 }
@@ -159,7 +162,10 @@ mod tests {
                 .contains("no supported suite")
         );
         let refused = suites("nope", both).unwrap_err().to_string();
-        assert_eq!(refused, "unexpected TLS cipher suite \"nope\"");
+        assert_eq!(
+            refused,
+            format!("unexpected TLS cipher suite \"nope\": use {SUPPORTED}")
+        );
     }
 
     #[test]

@@ -45,3 +45,25 @@ fn only_a_password_with_outer_spaces_causes_a_warning() {
         assert_eq!(log.contains("are part of the password"), warns, "{log}");
     }
 }
+
+/// The errors come from the parser, from the checks of all flags, and from opening a file.
+#[test]
+fn every_error_is_text_on_stderr_whatever_the_log_settings() {
+    let dir = tempfile::tempdir().expect("the temporary directory is writable");
+    let log = format!("--log-outputs={}/log", dir.path().display());
+    for (flag, why) in [
+        ("--initial-cluster-state=NEW", "use new or existing"),
+        ("word", "is not a valid flag"),
+        ("--heartbeat-interval=0", "must be >0"),
+        ("--sternpost-root-password-file=absent", "absent"),
+    ] {
+        let words = ["--check-config", &log, "--log-level=fatal", flag];
+        let output = sternpost_conformance::command::run(&sternpost(), &words);
+        let is_json = output.errors.lines().any(|it| it.starts_with('{'));
+        assert!(
+            output.code != 0 && output.errors.contains(why) && !is_json,
+            "{output:?}"
+        );
+    }
+    assert!(!dir.path().join("log").exists());
+}
