@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::OpenOptionsExt as _, path::PathBuf};
 use sternpost_config::version::major_minor_lenient;
 use sternpost_datadir::snapshot::{self, File};
 
-/// Copies a snapshot so that an older etcd can restore it
+/// Copy a snapshot so that an older etcd can restore it
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

@@ -8,9 +8,10 @@ use sternpost_datadir::bootstrap::StoppedMember;
 use sternpost_process::descriptors;
 use sternpost_storage::{StorageOptions, offline};
 
-/// Rewrites the files of a stopped member to reclaim the space of deleted and compacted data. It is
-/// safe to interrupt, and also works on an etcd data directory. For a running member, use
-/// `etcdctl defrag`.
+/// Reclaim the space of a stopped member's deleted and compacted data
+///
+/// Rewrites the member's files. It is safe to interrupt, and also works on an etcd data directory.
+/// For a running member, use `etcdctl defrag`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  {bin} defrag --data-dir /var/lib/etcd")]
 pub struct Defrag {

@@ -28,7 +28,7 @@ const KINDS: [Kind; 4] = [
     Kind::QuotaKeys,
 ];
 
-/// Slows a client or a prefix down, or gives a prefix a quota
+/// Slow a client or a prefix down, or give a prefix a quota
 ///
 /// The rules are stored in the cluster. This command needs the role root if authentication is
 /// enabled, and no rule slows it down. `top` shows who causes a load.
@@ -62,7 +62,7 @@ struct Target {
     prefix: Option<OsString>,
 }
 
-/// Sets rules, or changes their limits
+/// Set rules, or change their limits
 ///
 /// A request that exceeds a rate waits. Each member enforces the rate separately, so a client that
 /// uses three members gets three times the rate. A write that would grow a prefix beyond its quota
@@ -102,7 +102,7 @@ pub struct Set {
     cluster: ClusterFlags,
 }
 
-/// Lists the rules, and how much of each quota is used
+/// List the rules, and how much of each quota is used
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -113,7 +113,7 @@ pub struct List {
     cluster: ClusterFlags,
 }
 
-/// Removes the rules with exactly this client and prefix
+/// Remove the rules with exactly this client and prefix
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

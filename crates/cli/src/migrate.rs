@@ -24,9 +24,11 @@ use sternpost_datadir::inventory::Inventory;
 use sternpost_migrate::{Equal, MigrateOptions, MigrateProgress, Report, StopSignal};
 use sternpost_storage::layout;
 
-/// Copies a running cluster, with all revisions, leases and users, while clients keep writing to
-/// it. Once the copy is ready, stop the writers, finish with Ctrl-C, and start the member on the
-/// new directory. Without --from, the command acts as `etcdutl migrate` and needs --target-version.
+/// Copy a running cluster while clients keep writing to it
+///
+/// The copy has all revisions, leases and users. Once it is ready, stop the writers, finish with
+/// Ctrl-C, and start the member on the new directory. Without --from, the command acts as `etcdutl
+/// migrate` and needs --target-version.
 #[derive(Args, Debug, Default)]
 #[command(after_help = "\
 Examples:

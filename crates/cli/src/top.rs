@@ -20,7 +20,7 @@ use sternpost_proto::sternpostpb::{TrafficRequest, TrafficResponse, TrafficRow};
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 const KEYS_SHOWN: usize = 5;
 
-/// Shows live rates of requests, bytes, errors and latency on all members, and the hottest keys
+/// Show live rates of requests, bytes, errors and latency, and the hottest keys
 ///
 /// One endpoint is enough to see all members, and no server flag is needed. In a terminal, the
 /// table is refreshed until you press Ctrl-C. Otherwise, and with -w json, it is printed once. The

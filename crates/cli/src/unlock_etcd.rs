@@ -5,11 +5,11 @@ use clap::Args;
 use std::path::PathBuf;
 use sternpost_datadir::bootstrap::unlock_etcd;
 
-/// Lets etcd start on its old files again, which lack the writes that Sternpost has accepted
+/// Let etcd start on its old files again
 ///
-/// Stop Sternpost on all members first, and run this command on each. To return to etcd with all
-/// writes, restore a snapshot instead. You also need a snapshot if you switched to Sternpost one
-/// member at a time.
+/// Those files lack the writes that Sternpost has accepted. Stop Sternpost on all members first, and
+/// run this command on each. To return to etcd with all writes, restore a snapshot instead. You also
+/// need a snapshot if you switched to Sternpost one member at a time.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  {bin} unlock-etcd --data-dir /var/lib/etcd")]
 pub struct UnlockEtcd {

@@ -25,9 +25,9 @@ use sternpost_raft::OpenError;
 use sternpost_storage::layout::Marker;
 use survey::Survey;
 
-/// Checks a Sternpost or etcd cluster, or the data of a stopped member, and says what to do about each problem
+/// Find the problems of a cluster or a stopped member, and what to do about them
 ///
-/// Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
+/// Also works on etcd. Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
 ///
 /// If backup-location is the only finding, the exit code is 0.
 #[derive(Args, Debug)]

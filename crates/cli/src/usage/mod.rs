@@ -21,7 +21,7 @@ const HEAVY_PERCENT: u64 = 10;
 /// Formats a key or a prefix.
 type ShowKey = fn(&[u8]) -> String;
 
-/// Shows which prefixes take up space in a running cluster, and which clients use the cluster
+/// Show which prefixes take up a cluster's space, and which clients use it
 ///
 /// The column SIZE counts current keys and values. HELD also counts old revisions that are not
 /// compacted yet. Request rates and the client list require --sternpost-usage on the server. The
