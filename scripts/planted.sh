@@ -137,7 +137,8 @@ attempt() {
     else
         verdict=yes found=$(found "$logs/$log.log")
     fi
-    [[ $verdict != NO ]] || found+=", repeat with: scripts/planted.sh $name"
+    [[ $verdict != NO ]] || echo "not caught: $found, repeat with: scripts/planted.sh $name" >>"$logs/failures"
+    [[ $verdict != FAILS ]] || echo "fails without a bug: $logs/$log.log, repeat with: $3" >>"$logs/failures"
     printf '%-40s %-16s %-10s %8s  %s\n' "$name" "$rung" "$verdict" $((SECONDS - start)) "$found"
     [[ $verdict == passes || $verdict == yes ]]
 }
@@ -164,4 +165,7 @@ printf '%-40s %-16s %-10s %8s  %s\n' mutant rung caught seconds where
 export root work logs
 export -f attempt run place caught found
 # Two at a time, because most tests wait more than they compute.
-attempts | xargs -d '\n' -P 2 -I{} bash -c 'IFS=$'"'\\t'"' read -r name rung command <<<"$1"; attempt "$name" "$rung" "$command"' _ {}
+attempts | xargs -d '\n' -P 2 -I{} bash -c 'IFS=$'"'\\t'"' read -r name rung command <<<"$1"; attempt "$name" "$rung" "$command"' _ {} || {
+    cat "$logs/failures"
+    exit 1
+}

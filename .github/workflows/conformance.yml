@@ -85,5 +85,7 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: log-${{ matrix.part }}
-          path: ~/.cache/sternpost/target/conformance/*/*.log
+          path: |
+            ~/.cache/sternpost/target/conformance/*/*.log
+            ~/.cache/sternpost/planted/logs
           include-hidden-files: true

@@ -2,11 +2,13 @@
 
 import re
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from xml.etree import ElementTree
 
 REPEAT_WITH = re.compile(r"repeat with: ((?:STERNPOST_[A-Z]+=\S+ ?)+)")
+STATUS = re.compile(r"^ +([A-Z]+) \[[^]]*\] \([^)]*\) \S+ (\S+)$", re.MULTILINE)
 
 
 @dataclass
@@ -27,23 +29,37 @@ class Outcome:
     seeds: dict[str, list[int]] = field(default_factory=dict)
     failures: list[Failure] = field(default_factory=list)
 
-    def add_results(self, directory: Path) -> None:
-        """Adds the results of one run of nextest."""
+    def add_results(self, directory: Path, log: str) -> None:
+        """Adds the results of one run of nextest, which has printed `log`."""
         notes = read_notes(directory / "notes.txt")
         seeds = {test: [int(it) for it in texts] for test, texts in notes["SEED"].items()}
         self.seeds |= seeds
         self.repeats += sum(map(len, notes["REPEATED"].values()))
         self.skips += len(notes["SKIPPED"])
-        for case in ElementTree.parse(directory / "junit.xml").iter("testcase"):
+        report = directory / "junit.xml"
+        for test, output in read_report(report) if report.exists() else read_statuses(log):
             self.tests += 1
-            if case.find("failure") is not None or case.find("error") is not None:
-                test, output = case.attrib["name"], "\n".join(case.itertext())
+            if output is not None:
                 variables = repeating(output, seeds.get(test, []))
                 self.failures.append(Failure(panic(output), test, variables))
 
     def cells(self) -> list[str]:
         counts = [self.tests, sum(map(len, self.seeds.values())), self.repeats, self.skips]
         return [*map(str, counts), f"{self.minutes:.1f}", "FAILED" if self.failures else "passed"]
+
+
+def read_report(path: Path) -> Iterator[tuple[str, str | None]]:
+    """Each test, with its output if it has failed."""
+    for case in ElementTree.parse(path).iter("testcase"):
+        has_failed = case.find("failure") is not None or case.find("error") is not None
+        yield case.attrib["name"], "\n".join(case.itertext()) if has_failed else None
+
+
+def read_statuses(log: str) -> Iterator[tuple[str, str | None]]:
+    """The same for a run that was killed. A test whose last status is SLOW has hung."""
+    last = {test: status for status, test in STATUS.findall(log)}
+    for test, status in last.items():
+        yield test, None if status in ("PASS", "LEAK") else f"Its last status was {status}."
 
 
 def read_notes(path: Path) -> defaultdict[str, defaultdict[str, list[str]]]:
@@ -55,10 +71,10 @@ def read_notes(path: Path) -> defaultdict[str, defaultdict[str, list[str]]]:
 
 
 def repeating(output: str, seeds: list[int]) -> str:
-    """The variables that repeat a failure. A test that names none has ended in its last seed."""
+    """The variables that repeat a failure. A test that names none may have failed in any seed."""
     if named := REPEAT_WITH.findall(output):
         return " ".join(word.rstrip(",:") for word in named[-1].split())
-    return f"STERNPOST_SEEDS={seeds[-1]}" if seeds else ""
+    return f"STERNPOST_SEEDS={ranges(seeds)}" if seeds else ""
 
 
 def panic(output: str) -> str:

@@ -20,7 +20,14 @@ from parts import Part, Step
 PART_MINUTES_MAX = 30
 RESULTS = Path("target/nextest/long")
 # Variables that change what the tests do.
-SELECTING = [f"STERNPOST_{it}" for it in ["SEEDS", "FAULTS", "ENVIRONMENT", "MUTANT"]]
+SELECTING = [
+    f"STERNPOST_{it}"
+    for it in "SEEDS FAULTS ENVIRONMENT MUTANT NO_SKIPS PREVIOUS_BIN REFERENCE_BIN".split()
+]
+SOURCES = (
+    "git rev-parse HEAD && git diff --binary HEAD"
+    " && git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum"
+)
 
 
 @dataclass(frozen=True)
@@ -41,8 +48,7 @@ class Runner:
 
     def identity(self) -> str:
         """A digest of the sources, the binary, and all settings that change what is tested."""
-        sources = "git rev-parse HEAD && git diff HEAD && git ls-files -o --exclude-standard"
-        digest = hashlib.sha256(subprocess.check_output(sources, shell=True))
+        digest = hashlib.sha256(subprocess.check_output(SOURCES, shell=True))
         digest.update(self.settings.binary.read_bytes())
         digest.update(repr([self.settings.scale, self.settings.tests, self.selection]).encode())
         return digest.hexdigest()[:16]
@@ -86,17 +92,17 @@ class Runner:
             done = f", {counts[-1].decode()} tests" if counts else ""
             print(f"  {part.name}: {(time.monotonic() - begun) / 60:.1f} minutes{done}")
 
-        try:
-            for step in part.steps:
-                if step.command and self.settings.tests:
-                    continue
-                shutil.rmtree(RESULTS, ignore_errors=True)
-                variables = self.variables(step) | {"TMPDIR": str(files)}
-                deadline = begun + 60 * limit
-                is_ok = sandbox.run(self.command(step), variables, log, deadline, show_progress)
-                count(outcome, step, log, is_ok=is_ok)
-        except sandbox.OutOfTimeError:
-            outcome.failures.append(Failure(f"The part took more than {limit} minutes."))
+        for step in part.steps:
+            if step.command and self.settings.tests:
+                continue
+            shutil.rmtree(RESULTS, ignore_errors=True)
+            variables = self.variables(step) | {"TMPDIR": str(files)}
+            deadline, offset = begun + 60 * limit, log.stat().st_size
+            is_ok = sandbox.run(self.command(step), variables, log, deadline, show_progress)
+            count(outcome, step, log.read_bytes()[offset:].decode(errors="replace"), is_ok=is_ok)
+            if time.monotonic() >= deadline:
+                outcome.failures.append(Failure(f"The part took more than {limit} minutes."))
+                break
         outcome.minutes = (time.monotonic() - begun) / 60
         return outcome
 
@@ -131,13 +137,12 @@ class Runner:
         return " ".join(words)
 
 
-def count(outcome: Outcome, step: Step, log: Path, *, is_ok: bool) -> None:
+def count(outcome: Outcome, step: Step, log: str, *, is_ok: bool) -> None:
     """Adds a step to the outcome. A command counts as one test."""
     known = len(outcome.failures)
     if step.command:
         outcome.tests += 1
-    elif (RESULTS / "junit.xml").exists():
-        outcome.add_results(RESULTS)
+    elif RESULTS.exists():
+        outcome.add_results(RESULTS, log)
     if not is_ok and len(outcome.failures) == known:
-        tail = log.read_text(errors="replace").splitlines()[-20:]
-        outcome.failures.append(Failure("\n".join(tail)))
+        outcome.failures.append(Failure("\n".join(log.splitlines()[-20:])))

@@ -1,5 +1,6 @@
 """Runs a command so that no process, mount or cgroup outlives it, however it ends."""
 
+import os
 import signal
 import subprocess
 import time
@@ -19,10 +20,6 @@ NAMESPACES = [
 ]
 
 
-class OutOfTimeError(Exception):
-    """The command was still running at its deadline."""
-
-
 def run(
     command: list[str],
     variables: Mapping[str, str],
@@ -30,7 +27,7 @@ def run(
     deadline: float,
     show_progress: Callable[[], None],
 ) -> bool:
-    """Appends the output to `log`, and returns whether the command has succeeded."""
+    """Appends the output to `log`, and returns whether the command has succeeded in time."""
     with log.open("ab") as output:
         process = subprocess.Popen(
             NAMESPACES + command,
@@ -45,7 +42,7 @@ def run(
             with suppress(subprocess.TimeoutExpired):
                 return process.wait(min(left, PROGRESS_SECS)) == 0
             show_progress()
-        raise OutOfTimeError
+        return False
     finally:
         with uninterrupted():
             end(process)
@@ -73,8 +70,10 @@ def end(process: "subprocess.Popen[bytes]") -> None:
 
 def remove_cgroups(files: Path) -> None:
     """The harness names its groups after the directory for temporary files."""
-    for group in list(CGROUPS.glob(f"**/sternpost-{files.name}-*")):
-        group.rmdir()
+    # Unlike glob, this tolerates other programs' groups that vanish meanwhile.
+    for group, _, _ in os.walk(CGROUPS, topdown=False):
+        if Path(group).name.startswith(f"sternpost-{files.name}-"):
+            os.rmdir(group)
 
 
 def reset_loop_devices() -> None:

@@ -45,10 +45,17 @@ pub fn seeds(quick: &str, full: &str) -> Seeds {
     Seeds::of(source)
 }
 
-/// The seed of a test that makes a single run: the first in `STERNPOST_SEEDS`, or else `usual`.
+/// The seed of a test that makes a single run: the first in `STERNPOST_SEEDS`, or else `usual`. With a
+/// time budget, `PROPTEST_RNG_SEED` is added to `usual`. All tests of a run share that number, so
+/// neighbouring seeds stay neighbours.
 #[must_use]
 pub fn seed(usual: u64) -> u64 {
-    given_seeds().map_or(usual, |seeds| seeds[0])
+    let offset = Budget::given(0).and_then(|_| variable("PROPTEST_RNG_SEED")?.parse().ok());
+    let seed = given_seeds().map_or(usual + offset.unwrap_or(0), |seeds| seeds[0]);
+    if offset.is_some() {
+        note("SEED", &seed.to_string());
+    }
+    seed
 }
 
 /// The variables that repeat these seeds at the selected size, for the message of a failed test.
@@ -63,6 +70,15 @@ impl Seeds {
     fn of(source: Source) -> Self {
         let taken = AtomicU64::new(0);
         Self { source, taken }
+    }
+
+    /// Draws at least this many new seeds, for a test whose totals say nothing with fewer.
+    #[must_use]
+    pub fn at_least(mut self, count: u64) -> Self {
+        if let Source::New { budget, .. } = &mut self.source {
+            budget.least = count;
+        }
+        self
     }
 
     /// The number of seeds that have been taken so far.
@@ -163,6 +179,7 @@ mod tests {
     #[test]
     fn new_seeds_end_with_the_time_but_not_before_the_least_number() {
         assert_eq!(Vec::from_iter(new_seeds(2, Duration::ZERO)), [50, 51]);
+        assert_eq!(new_seeds(2, Duration::ZERO).at_least(5).count(), 5);
         let plenty = new_seeds(1, Duration::from_secs(3600));
         assert_eq!(Vec::from_iter(plenty.take(3)), [50, 51, 52]);
     }

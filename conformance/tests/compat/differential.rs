@@ -24,6 +24,8 @@ const ONCE_FROM: u64 = 100_000;
 /// In a run with at least this many operations, every case must occur `OFTEN` times.
 const OFTEN_FROM: u64 = 1_000_000;
 const OFTEN: u64 = 100;
+/// The operations of a seed at full size.
+const FULL_OPS: usize = 10_000;
 
 /// The servers to compare, and the number of operations.
 struct Comparison {
@@ -51,8 +53,8 @@ fn sternpost_does_not_differ_from_the_reference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
         test: "differential::sternpost_does",
-        seeds: seeds("1-2", "1-100"),
-        ops: size(2500, 10_000),
+        seeds: seeds("1-2", "1-100").at_least(ONCE_FROM / FULL_OPS as u64),
+        ops: size(2500, FULL_OPS),
         users: false,
     });
 }
@@ -64,8 +66,8 @@ fn users_of_sternpost_see_no_difference() {
     compare(&Comparison {
         kind: Kind::Sternpost,
         test: "differential::users_of",
-        seeds: seeds("1-2", "1-100"),
-        ops: size(1500, 10_000),
+        seeds: seeds("1-2", "1-100").at_least(ONCE_FROM / FULL_OPS as u64),
+        ops: size(1500, FULL_OPS),
         users: true,
     });
 }

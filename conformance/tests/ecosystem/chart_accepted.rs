@@ -46,7 +46,7 @@ fn the_api_server_accepts_the_chart() {
         assert_eq!(output.code, 0, "{line}: {}", output.errors);
         output.answer
     };
-    let kubectl = binaries::installed("kubectl").expect("scripts/conformance.sh installs it");
+    let kubectl = binaries::installed("kubectl").expect("make conformance installs it");
     let (helm, chart) = (helm().expect("`make reference` installs it"), chart_dir());
     run(&kubectl, "create serviceaccount default");
     run(

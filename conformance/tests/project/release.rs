@@ -107,7 +107,10 @@ fn a_failed_part_prints_a_command_and_is_the_only_one_to_run_again() {
     project.write("fails", "");
     let (passed, text) = project.run(&["--scale=2"]);
     assert!(!passed && text.contains("a::b: seeds 41-42"), "{text}");
-    assert!(text.contains("repeat with: STERNPOST_SEEDS=42 "), "{text}");
+    assert!(
+        text.contains("repeat with: STERNPOST_SEEDS=41-42 "),
+        "{text}"
+    );
     assert!(text.contains("PARTS=two SCALE=2 TESTS=a::b"), "{text}");
     assert_eq!(project.take("calls"), format!("one\n{two}"));
 

@@ -22,7 +22,10 @@ const QUICK_SEEDS: [u64; 3] = [6, 28, 30];
 /// If etcd fails a quick seed, a busy machine has disturbed its run, so that run is repeated.
 const RUNS_OF_ETCD: usize = 3;
 
-/// etcd serves about four of five seeds. Among this many, it must serve half.
+/// etcd serves about four of five seeds. So it serves three of this many in all but 0.1 % of runs.
+const NEW_SEEDS_MIN: u64 = 8;
+
+/// Among this many seeds, etcd must serve half.
 const COUNTED_SEEDS_MIN: u64 = 20;
 
 #[test]
@@ -31,7 +34,8 @@ fn sternpost_serves_whatever_etcd_serves() {
         return;
     }
     let quick = QUICK_SEEDS.map(|seed| seed.to_string()).join(",");
-    let (seeds, compared) = (seeds(&quick, "1-30"), AtomicU64::new(0));
+    let seeds = seeds(&quick, "1-30").at_least(NEW_SEEDS_MIN);
+    let compared = AtomicU64::new(0);
     seeds.run_each(1, |seed| {
         compared.fetch_add(compare(seed).into(), Relaxed);
     });
