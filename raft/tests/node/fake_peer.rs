@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 use sternpost_proto::internal::{self as pb, append_response::Outcome};
-use sternpost_raft::peer::{Call, Incoming, PeerChannel, PeerError, Route, Transport};
+use sternpost_raft::peer::{Call, Incoming, NoTransport, PeerChannel, PeerError, Route, Transport};
 
 /// Answers for every other member.
 #[derive(Clone, Default)]
@@ -16,6 +16,10 @@ pub struct FakePeer(pub Arc<PeerState>);
 
 #[derive(Default)]
 pub struct PeerState {
+    /// The members that can't be reached.
+    pub silent: Mutex<Vec<u64>>,
+    /// The answers to heartbeats wait while a test holds this lock.
+    pub heartbeats: tokio::sync::RwLock<()>,
     /// The peer grants votes, so member 1 can lead.
     pub grants_votes: AtomicBool,
     /// The peer reports a conflict for every append, as if it had lost the entries that it
@@ -33,8 +37,11 @@ pub struct PeerState {
 }
 
 impl Transport for FakePeer {
-    fn channel(&self, _: Route) -> Arc<dyn PeerChannel> {
-        Arc::new(self.clone())
+    fn channel(&self, route: Route) -> Arc<dyn PeerChannel> {
+        match self.0.silent.lock().contains(&route.caller.to) {
+            true => Arc::new(NoTransport),
+            false => Arc::new(self.clone()),
+        }
     }
 }
 
@@ -83,7 +90,10 @@ impl PeerChannel for FakePeer {
     }
 
     fn append_one(&self, request: pb::AppendRequest) -> Call<'_, pb::AppendResponse> {
-        ready(Ok(self.0.answer(&request)))
+        Box::pin(async move {
+            drop(self.0.heartbeats.read().await);
+            Ok(self.0.answer(&request))
+        })
     }
 
     fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse> {

@@ -12,3 +12,4 @@ mod membership;
 #[path = "../nodes/mod.rs"]
 mod nodes;
 mod single;
+mod slow_peers;
