@@ -88,7 +88,7 @@ impl ListenerService {
         }
     }
 
-    fn answer<B>(&self, request: Request<B>, connection: &Connection) -> ResponseFuture
+    fn answer<B>(&self, mut request: Request<B>, connection: &Connection) -> ResponseFuture
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<axum::BoxError>,
@@ -102,6 +102,7 @@ impl ListenerService {
             }
             if let Some(peers) = self.0.peers.clone() {
                 let source = connection.remote;
+                request.extensions_mut().insert(connection.account.clone());
                 return Box::pin(async move { peers.answer(request, source).await });
             }
         }

@@ -6,7 +6,8 @@ use crate::{
     admission::{FairQueue, Window},
     backup::Backups,
     cluster::{
-        self, BackupDuty, ConsistencyChecker, DigestMismatch, LeaderLink, Membership, Prober,
+        self, BackupDuty, Callbacks, ConsistencyChecker, DigestMismatch, LeaderLink, Membership,
+        Prober,
     },
     lease::{self, Leases},
     member::{Member, MemberRole},
@@ -49,6 +50,8 @@ pub struct Services {
     pub leases: Arc<Leases>,
     /// Probes the other members for reachability.
     pub prober: Arc<Prober>,
+    /// Asks members that can't be dialled to open the connection.
+    pub callbacks: Arc<Callbacks>,
     /// Executes membership changes.
     pub membership: Arc<Membership>,
     /// Compares the data of the members to detect corruption.
@@ -70,7 +73,7 @@ impl Services {
         metrics: Metrics,
         role: Arc<MemberRole>,
         tokens: Tokens,
-        members: GrpcTransport,
+        (members, callbacks): (GrpcTransport, Arc<Callbacks>),
     ) -> Arc<Self> {
         let member = Arc::new(Member::new(config, node, metrics, role, tokens));
         let reader = Arc::new(Reader::new(member.clone()));
@@ -108,7 +111,7 @@ impl Services {
             passwords: Passwords::new(&member.config),
             logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
             root_logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
-            leases: Arc::new(Leases::new(reader.clone(), proposer.clone(), link)),
+            leases: Arc::new(Leases::new(reader.clone(), proposer.clone(), link.clone())),
             membership: Arc::new(membership),
             backups: Backups::default(),
             published: CancellationToken::new(),
@@ -118,12 +121,13 @@ impl Services {
             proposer,
             prober,
             backup_duty,
+            callbacks,
         });
-        services.start_tasks();
+        services.start_tasks(link);
         services
     }
 
-    fn start_tasks(self: &Arc<Self>) {
+    fn start_tasks(self: &Arc<Self>, link: Arc<LeaderLink>) {
         let member = &self.member;
         // Admission depends on the member's role and on whether calls need authentication, so both
         // must be known before the first call.
@@ -147,6 +151,11 @@ impl Services {
         self.spawn(async move { all.member.record_history().await });
         self.spawn(cluster::follow(self.prober.clone()));
         self.spawn(cluster::probe(self.prober.clone()));
+        self.spawn(cluster::introduce(
+            member.clone(),
+            link,
+            self.published.clone(),
+        ));
         self.spawn(cluster::shed(member.clone()));
         self.spawn(scrub::run(self.reader.clone()));
         self.spawn(cluster::compare(self.consistency.clone()));

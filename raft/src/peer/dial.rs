@@ -43,6 +43,19 @@ pub trait Dial: Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<Dialled>> {
         Box::pin(async move { Ok((self.dial(url).await?, None)) })
     }
+
+    /// Like [`Self::dial`], but has `member` open the socket, for the case that a firewall lets only
+    /// that member dial. Fails at once if it has no connection on which it could be asked.
+    fn called_back<'a>(
+        &'a self,
+        _url: &'a str,
+        _member: u64,
+    ) -> BoxFuture<'a, io::Result<Dialled>> {
+        Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())))
+    }
+
+    /// Begins to open a socket for [`Self::called_back`] of the member at `address`.
+    fn call_back(&self, _address: SocketAddr, _token: u64) {}
 }
 
 /// Connections without encryption.

@@ -9,6 +9,7 @@ use std::time::Duration;
 const TICK: u32 = 10;
 const ASK_AGAIN: u32 = 20;
 const STARTUP_WAIT: u32 = 40;
+const CALLBACK: u32 = 50;
 const CAMPAIGN_AGAIN: u32 = 50;
 const LEASE: u32 = 100;
 const LEADER_LOST: u32 = 150;
@@ -118,7 +119,12 @@ impl Timing {
         Duration::from_secs(1) + self.0
     }
 
-    /// After this silence, all connections to a member are closed.
+    /// If no dial has succeeded after this time, the member is also asked for a callback.
+    pub(crate) fn callback(self) -> Duration {
+        self.percent(CALLBACK)
+    }
+
+    /// A connection without progress is closed after this time. So are all to a silent member.
     pub(crate) fn member_lost(self) -> Duration {
         ETCD_PATIENCE.max(self.0)
     }

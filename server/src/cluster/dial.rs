@@ -1,6 +1,7 @@
 //! Connections to other members, over TCP or Unix sockets, with or without TLS. The transferred
 //! bytes are counted for the metrics.
 
+use super::callback::Callbacks;
 use futures_util::future::{BoxFuture, select_ok};
 use socket2::SockRef;
 use std::{
@@ -31,17 +32,28 @@ const UNDELIVERED_MAX: Duration = Duration::from_secs(5);
 /// How long an address has before the next one of its host is dialled too.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(50);
 
-/// Makes connections to other members.
+/// Dials other members.
 pub fn dial(
     metrics: &Metrics,
     tls: Arc<TlsDialer>,
     routes: Option<Arc<PeerRoutes>>,
+) -> Arc<dyn Dial> {
+    dial_with_callbacks(metrics, tls, routes, Arc::default())
+}
+
+/// Like [`dial`], but also asks for callbacks, and makes them.
+pub fn dial_with_callbacks(
+    metrics: &Metrics,
+    tls: Arc<TlsDialer>,
+    routes: Option<Arc<PeerRoutes>>,
+    callbacks: Arc<Callbacks>,
 ) -> Arc<dyn Dial> {
     Arc::new(CountedDial {
         traffic: metrics.traffic.clone(),
         tls,
         routes,
         resolver: Resolver::default(),
+        callbacks,
     })
 }
 
@@ -51,6 +63,14 @@ struct CountedDial {
     routes: Option<Arc<PeerRoutes>>,
     tls: Arc<TlsDialer>,
     resolver: Resolver,
+    callbacks: Arc<Callbacks>,
+}
+
+/// Where the TCP socket of a connection comes from.
+enum Source {
+    /// A dial of this address, or else of any address of the URL's host.
+    Dial(Option<SocketAddr>),
+    Callback(TcpStream),
 }
 
 impl Dial for CountedDial {
@@ -73,33 +93,51 @@ impl Dial for CountedDial {
         url: &'a str,
         address: Option<SocketAddr>,
     ) -> BoxFuture<'a, io::Result<Dialled>> {
+        Box::pin(self.open(url, Source::Dial(address)))
+    }
+
+    fn called_back<'a>(&'a self, url: &'a str, member: u64) -> BoxFuture<'a, io::Result<Dialled>> {
         Box::pin(async move {
-            if let Some(routes) = &self.routes {
-                routes.opened().await;
-            }
-            let target = self.redirect(url)?;
-            let (inner, reached): Dialled = match Url::parse(target.as_deref().unwrap_or(url)) {
-                Ok(parsed) if parsed.scheme.is_file() => (self.dial_file(&parsed).await?, None),
-                Ok(parsed) => self.dial_host(&parsed, address).await?,
-                // The member list may contain a URL that was accepted by an older version and would
-                // be rejected today.
-                Err(_) => (Box::new(self.tls.dial(url).await?), None),
-            };
-            let counted = Counted {
-                inner,
-                bytes: self.traffic.of(RemoteEnd::Outgoing(url.to_owned())),
-                route: self.routes.clone().map(|routes| Route {
-                    routes,
-                    listed: url.to_owned(),
-                    target,
-                }),
-            };
-            Ok((Box::new(counted) as Box<dyn Connection>, reached))
+            let socket = self.callbacks.ask(member).await?;
+            self.open(url, Source::Callback(socket)).await
         })
+    }
+
+    fn call_back(&self, address: SocketAddr, token: u64) {
+        let (callbacks, tls) = (self.callbacks.clone(), self.tls.clone());
+        tokio::spawn(async move {
+            if let Err(error) = callbacks.answer(token, tls.connect(address)).await {
+                tracing::debug!(%error, %address, "callback failed");
+            }
+        });
     }
 }
 
 impl CountedDial {
+    async fn open(&self, url: &str, source: Source) -> io::Result<Dialled> {
+        if let Some(routes) = &self.routes {
+            routes.opened().await;
+        }
+        let target = self.redirect(url)?;
+        let (inner, reached): Dialled = match Url::parse(target.as_deref().unwrap_or(url)) {
+            Ok(parsed) if parsed.scheme.is_file() => (self.dial_file(&parsed).await?, None),
+            Ok(parsed) => self.open_host(&parsed, source).await?,
+            // The member list may contain a URL that was accepted by an older version and would
+            // be rejected today.
+            Err(_) => (Box::new(self.tls.dial(url).await?), None),
+        };
+        let counted = Counted {
+            inner,
+            bytes: self.traffic.of(RemoteEnd::Outgoing(url.to_owned())),
+            route: self.routes.clone().map(|routes| Route {
+                routes,
+                listed: url.to_owned(),
+                target,
+            }),
+        };
+        Ok((Box::new(counted) as Box<dyn Connection>, reached))
+    }
+
     /// The URL that automatic membership has found for `url`. Fails if it forbids the connection.
     fn redirect(&self, url: &str) -> io::Result<Option<String>> {
         let Some(routes) = &self.routes else {
@@ -113,7 +151,7 @@ impl CountedDial {
     }
 
     /// Connects to `address`, or else to any address of the URL's host.
-    async fn dial_host(&self, url: &Url, address: Option<SocketAddr>) -> io::Result<Dialled> {
+    async fn dial_host(&self, url: &Url, address: Option<SocketAddr>) -> io::Result<TcpStream> {
         let addresses = match address {
             Some(address) => vec![address],
             None => self.resolver.resolve(&url.authority).await?,
@@ -126,10 +164,21 @@ impl CountedDial {
                 self.tls.connect(address).await
             })
         });
-        let (socket, _) = select_ok(dials).await?;
+        Ok(select_ok(dials).await?.0)
+    }
+
+    /// Makes a connection for a URL that names a host.
+    async fn open_host(&self, url: &Url, source: Source) -> io::Result<Dialled> {
+        let (socket, reached) = match source {
+            Source::Callback(socket) => (socket, None),
+            Source::Dial(address) => {
+                let socket = self.dial_host(url, address).await?;
+                let reached = socket.peer_addr().ok();
+                (socket, reached)
+            }
+        };
         // Some sandboxes lack this option.
         let _ = SockRef::from(&socket).set_tcp_user_timeout(Some(UNDELIVERED_MAX));
-        let reached = socket.peer_addr().ok();
         if !url.scheme.is_tls() {
             return Ok((Box::new(socket), reached));
         }
@@ -241,6 +290,7 @@ mod tests {
     fn dial() -> CountedDial {
         CountedDial {
             routes: None,
+            callbacks: Arc::default(),
             resolver: Resolver::default(),
             traffic: Arc::default(),
             tls: Arc::new(TlsDialer::of_client(ClientFiles::default()).unwrap()),

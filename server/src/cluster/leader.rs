@@ -7,7 +7,7 @@ use sternpost_proto::internal::{
 };
 use sternpost_raft::{
     Identity,
-    peer::{Caller, GrpcTransport, MemberConnection, Purpose, Route},
+    peer::{Caller, GrpcTransport, MemberConnection, PeerChannel, Purpose, Route, Transport as _},
 };
 use tokio::{
     runtime::Handle,
@@ -52,6 +52,17 @@ impl LeaderLink {
             urls: urls.to_vec(),
             purpose: Purpose::Duties,
         }))
+    }
+
+    /// A channel for raft's calls, on the connection that [`Self::to`] uses. An `id` of 0 stands for
+    /// any member.
+    pub fn channel(&self, id: u64, urls: Vec<String>) -> Arc<dyn PeerChannel> {
+        let _on = self.runtime.enter();
+        self.transport.channel(Route {
+            caller: self.caller(id),
+            urls,
+            purpose: Purpose::Duties,
+        })
     }
 
     /// Records the addresses from which a member calls.

@@ -2,7 +2,8 @@
 //! probes, membership changes, the cluster version and corruption checks.
 //!
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
-//!   `announce` tells them this member's address.
+//!   `announce` tells them this member's address. `callback` reaches those that can't be dialled,
+//!   and `introduce` makes that work for a new member.
 //! - `probe` checks periodically which members answer. `lag` times their delay.
 //! - `consistency` compares the members' data, by HashKV and by their `digests`. `takeover_check`
 //!   has it compare the data that came from etcd.
@@ -17,12 +18,14 @@
 
 mod announce;
 mod backup_duty;
+mod callback;
 mod change;
 mod consistency;
 mod dial;
 mod digests;
 mod feature_level;
 mod follow;
+mod introduce;
 mod lag;
 mod leader;
 mod mixed;
@@ -35,12 +38,14 @@ mod timeline;
 mod version;
 
 pub use backup_duty::BackupDuty;
+pub use callback::Callbacks;
 pub use change::{Change, Membership};
 pub use consistency::{ConsistencyChecker, run as compare};
-pub use dial::dial;
+pub use dial::{dial, dial_with_callbacks};
 pub use digests::DigestMismatch;
 pub use feature_level::run as raise_feature_level;
 pub use follow::run as follow;
+pub use introduce::run as introduce;
 pub use leader::{CurrentLeader, LeaderLink};
 pub use mixed::run as mixed;
 pub use probe::{Prober, run as probe};

@@ -43,6 +43,7 @@ impl Fixture {
         )
         .unwrap();
         let tokens = Tokens::load(&config).unwrap();
+        let members = (members, Arc::default());
         let services = Services::start(config, (node, None), metrics, role, tokens, members);
         services.wait_published().await;
         let pages = Pages::client(&services, OriginPolicy::new(&services.member.config));

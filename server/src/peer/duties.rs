@@ -1,6 +1,13 @@
 //! The gRPC service `Duties`: the calls between members that are not part of raft.
 
-use crate::{api::traffic, cluster::Change, error::ApiError, services::Services};
+use super::receipts::receipts;
+use crate::{
+    api::traffic, cluster::Change, error::ApiError, memory::ConnectionMemory, services::Services,
+};
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
 use std::sync::Arc;
 use sternpost_proto::{
     internal::{self as pb, duties_server::Duties},
@@ -8,7 +15,7 @@ use sternpost_proto::{
 };
 use sternpost_raft::peer::Caller;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 /// Serves probes, hash checks and the requests that other members forward to the leader.
 pub struct DutiesService(pub Arc<Services>);
@@ -29,6 +36,26 @@ impl DutiesService {
 
 #[tonic::async_trait]
 impl Duties for DutiesService {
+    type ReceiptsStream = BoxStream<'static, Result<pb::Receipt, Status>>;
+
+    async fn receipts(
+        &self,
+        request: Request<Streaming<pb::Beat>>,
+    ) -> Result<Response<Self::ReceiptsStream>, Status> {
+        let caller = Caller::read(request.metadata())?;
+        let callbacks = match self.0.member.node.endpoint().admit(&caller) {
+            Ok(()) => self.0.callbacks.requests_to(caller.from),
+            Err(_) => stream::empty().boxed(),
+        };
+        let connection: Option<ConnectionMemory> = request.extensions().get().cloned();
+        let moved = move || connection.as_ref().map_or(0, ConnectionMemory::moved);
+        Ok(Response::new(receipts(
+            request.into_inner(),
+            moved,
+            callbacks,
+        )))
+    }
+
     async fn renew_lease(
         &self,
         request: Request<pb::RenewLeaseRequest>,

@@ -5,6 +5,7 @@ mod counted;
 mod duties;
 mod etcd_host;
 mod port;
+mod receipts;
 
 pub use etcd_host::EtcdHost;
 pub use port::PeerServices;

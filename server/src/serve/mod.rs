@@ -226,7 +226,8 @@ fn serve(config: Config) -> anyhow::Result<ExitReason> {
     }
     let ended = runtime()?.block_on(async {
         let signals = signals.map_or_else(|| Signals::new(config.log_level), Ok)?;
-        let services = Services::start(config, (node, mixed), metrics, role, tokens, peers.grpc);
+        let members = (peers.grpc, peers.callbacks);
+        let services = Services::start(config, (node, mixed), metrics, role, tokens, members);
         run_member(services, sockets, audit, supervisor, root_password, signals).await
     });
     drop((presence, dir));
@@ -335,7 +336,7 @@ async fn prepare(
 
 async fn run_member(
     services: Arc<Services>,
-    sockets: Sockets,
+    mut sockets: Sockets,
     audit: Option<Arc<Audit>>,
     supervisor: Option<Arc<Supervisor>>,
     root_password: Option<RootPassword>,
@@ -356,10 +357,10 @@ async fn run_member(
         return Err(io::Error::other(why));
     }
     report::serving(member, &sockets.peer, &sockets.metrics);
-    for mut listener in sockets.peer {
+    for listener in &mut sockets.peer {
         listener.protocols.plain_until = supervisor.map(|it| it.service.plaintext_ended.clone());
-        peers.listen(listener, handlers.peer.clone())?;
     }
+    peers.listen_with_callbacks(sockets.peer, handlers.peer.clone(), &services.callbacks)?;
     for listener in sockets.metrics {
         transport.listen(listener, handlers.metrics.clone(), ListenerClass::Probes)?;
     }

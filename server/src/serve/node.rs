@@ -17,6 +17,8 @@ use sternpost_tls::Tls;
 pub struct Peers {
     /// For Sternpost members.
     pub grpc: GrpcTransport,
+    /// For Sternpost members that can't be dialled.
+    pub callbacks: Arc<cluster::Callbacks>,
     /// For etcd members.
     http1: Arc<dyn Dial>,
 }
@@ -28,10 +30,12 @@ impl Peers {
         tls: &Tls,
         routes: Option<Arc<PeerRoutes>>,
     ) -> Self {
-        let grpc = cluster::dial(metrics, tls.outgoing.clone(), routes.clone());
+        let (callbacks, http2) = (Arc::<cluster::Callbacks>::default(), tls.outgoing.clone());
+        let grpc = cluster::dial_with_callbacks(metrics, http2, routes.clone(), callbacks.clone());
         let http1 = Arc::new(tls.outgoing.duplicate().for_http1());
         Self {
             grpc: GrpcTransport::new(grpc, config.election_timeout),
+            callbacks,
             http1: cluster::dial(metrics, http1, routes),
         }
     }

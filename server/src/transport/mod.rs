@@ -43,18 +43,19 @@ mod worker;
 pub use limits::Limits;
 pub use socket::{Listener, default_host};
 
-use crate::{listener_service::ListenerService, memory::MemoryPool};
+use crate::{cluster::Callbacks, listener_service::ListenerService, memory::MemoryPool};
 use accept::AcceptThread;
+use socket::Protocols;
 use std::{
     sync::Arc,
     thread,
     time::{Duration, Instant},
 };
-use sternpost_process::descriptors::{self, ListenerClass};
+use sternpost_process::descriptors::{self, ConnectionSlots, ListenerClass};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use watchdog::MemoryWatchdog;
-use worker::Worker;
+use worker::{Accepted, Worker};
 
 /// Minimum number of RPC threads, even on one core: a slow connection must not block all others.
 const WORKERS_MIN: usize = 2;
@@ -170,6 +171,42 @@ impl PeerListeners {
             workers,
             ListenerClass::Peers,
         )?);
+        Ok(())
+    }
+
+    /// Like [`Self::listen`] for each of a member's listeners. Also serves the callbacks that this
+    /// member makes, and receives those of the others.
+    pub fn listen_with_callbacks(
+        &mut self,
+        listeners: Vec<Listener>,
+        service: ListenerService,
+        callbacks: &Arc<Callbacks>,
+    ) -> std::io::Result<()> {
+        let mut protocols = Protocols::default();
+        for mut listener in listeners {
+            let own = listener.protocols.clone();
+            protocols.plain |= own.plain;
+            protocols.plain_until = own.plain_until;
+            protocols.tls = protocols.tls.or(own.tls);
+            listener.protocols.callbacks = Some(callbacks.clone());
+            self.listen(listener, service.clone())?;
+        }
+        let (workers, slots) = (
+            self.workers.clone(),
+            ConnectionSlots::of(ListenerClass::Peers),
+        );
+        callbacks.serve_with(move |socket| {
+            let remote = socket.peer_addr().ok().and_then(|it| it.as_socket());
+            if let Some(slot) = slots.take(&socket) {
+                workers[0].serve(Accepted {
+                    socket,
+                    remote,
+                    protocols: protocols.clone(),
+                    service: service.clone(),
+                    slot,
+                });
+            }
+        });
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! TCP and Unix sockets behind common types: [`Listener`] and [`Stream`].
 
+use crate::cluster::Callbacks;
 use anyhow::anyhow;
 use rustix::net::{RecvFlags, recv};
 use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
@@ -43,6 +44,8 @@ pub struct Protocols {
     pub plain_until: Option<CancellationToken>,
     /// TLS, with the acceptor for its handshakes.
     pub tls: Option<Arc<TlsAcceptor>>,
+    /// The callbacks of other members, which are handed over instead of being served.
+    pub callbacks: Option<Arc<Callbacks>>,
 }
 
 /// A listening socket for one URL, or for two URLs that differ only in their scheme.

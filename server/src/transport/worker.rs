@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     actor::Connection,
+    cluster::Callbacks,
     listener_service::ListenerService,
     memory::{ConnectionMemory, MemoryPool},
 };
@@ -210,6 +211,10 @@ async fn serve_all(
         let handshakes = handshakes.clone();
         tasks.spawn(async move {
             let _live = live;
+            let callbacks = protocols.callbacks.filter(|_| remote.is_some());
+            let Some(socket) = unless_callback(socket, callbacks, &stops).await else {
+                return;
+            };
             let plain_until = protocols.plain_until.filter(|it| !it.is_cancelled());
             let may_be_plain = protocols.plain || plain_until.is_some();
             let opened = match protocols.tls {
@@ -243,6 +248,19 @@ async fn serve_all(
     }
     tasks.close();
     tasks.wait().await;
+}
+
+/// Returns the socket, unless it is another member's callback or has failed.
+async fn unless_callback(
+    socket: Socket,
+    callbacks: Option<Arc<Callbacks>>,
+    stops: &StopTokens,
+) -> Option<Socket> {
+    let Some(callbacks) = callbacks else {
+        return Some(socket);
+    };
+    let other = Box::pin(callbacks.intercept(socket));
+    stops.this.run_until_cancelled(other).await?.ok()?
 }
 
 /// Opens a connection without TLS.

@@ -14,8 +14,9 @@ use hyper::{
     rt::Executor,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use std::sync::Arc;
 use sternpost_proto::internal::{MembersRequest, peer_client::PeerClient};
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Status, body::Body};
 
 /// The flow control window of a stream, in bytes.
@@ -29,6 +30,8 @@ pub(in crate::peer) const CONNECTION_WINDOW: u32 = 1 << 30;
 pub(super) struct Http2 {
     sender: SendRequest<Body>,
     tasks: ConnectionTasks,
+    /// Ends with the last handle, so that its call doesn't keep the connection open.
+    _watcher: Option<Arc<AbortOnDropHandle<()>>>,
 }
 
 /// Runs hyper's tasks until the token is cancelled.
@@ -61,7 +64,23 @@ impl Http2 {
         let handshake: BoxFuture<'_, _> = Box::pin(builder.handshake(TokioIo::new(socket)));
         let (sender, connection) = handshake.await.map_err(status)?;
         tasks.execute(connection);
-        Ok(Self { sender, tasks })
+        Ok(Self {
+            sender,
+            tasks,
+            _watcher: None,
+        })
+    }
+
+    /// Runs a task for as long as the connection has a handle other than the task's own.
+    pub(super) fn watched<F>(self, watch: impl FnOnce(Self) -> F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let task = AbortOnDropHandle::new(tokio::spawn(watch(self.clone())));
+        Self {
+            _watcher: Some(Arc::new(task)),
+            ..self
+        }
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -2,9 +2,10 @@
 //!
 //! A peer URL may lead nowhere, or to another server: DNS is down or stale, or `member update` came
 //! before the move. So the address that answered last and the one from which the member calls are
-//! dialled too. A connection is used only after the server has identified itself as that member.
+//! dialled too. If a firewall closes all of them, the member is asked to open the socket. A connection
+//! is used only after the server has identified itself as that member.
 
-use super::{REDIAL_INTERVAL, http2::Http2};
+use super::{REDIAL_INTERVAL, http2::Http2, receipts::Watcher};
 use crate::{
     peer::{
         caller::Caller,
@@ -38,8 +39,16 @@ struct Addresses {
     answered: Option<Target>,
 }
 
-/// A URL, and the address to dial for it if one is known.
-type Target = (String, Option<SocketAddr>);
+/// A URL, and the way to a socket for it.
+type Target = (String, Via);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Via {
+    /// The URL's host, whose addresses aren't known.
+    Url,
+    Address(SocketAddr),
+    Callback,
+}
 
 impl Locator {
     pub(super) fn new(caller: Caller, dial: Arc<dyn Dial>, timing: Timing) -> Self {
@@ -74,13 +83,17 @@ impl Locator {
     /// Dials one target after the other without waiting for the earlier ones, until one answers or
     /// all have failed. The error is that of the first target.
     pub(super) async fn connect(&self) -> Result<Http2, Status> {
-        let deadline = Instant::now() + self.timing.request();
+        let begun = Instant::now();
+        let deadline = begun + self.timing.request();
         let mut due: BTreeMap<Target, Instant> = BTreeMap::new();
         let mut attempts = FuturesUnordered::new();
         let mut failure = Status::unavailable("no connection in time");
         while Instant::now() < deadline {
             // Names may be resolved, and the member may call, while other attempts hang.
-            let (targets, now) = (self.targets(), Instant::now());
+            let (mut targets, now) = (self.targets(), Instant::now());
+            if attempts.is_empty() || now >= begun + self.timing.callback() {
+                targets.extend(targets.first().map(|(url, _)| (url.clone(), Via::Callback)));
+            }
             let next = targets.iter().min_by_key(|it| due.get(*it));
             if attempts.is_empty() && next.is_none_or(|it| due.contains_key(it)) {
                 break;
@@ -110,26 +123,51 @@ impl Locator {
         let mut targets = Vec::new();
         for url in &known.urls {
             let resolved = self.dial.addresses(url);
-            targets.extend(resolved.is_empty().then(|| (url.clone(), None)));
-            targets.extend(resolved.into_iter().map(|it| (url.clone(), Some(it))));
+            targets.extend(resolved.is_empty().then(|| (url.clone(), Via::Url)));
+            targets.extend(
+                resolved
+                    .into_iter()
+                    .map(|it| (url.clone(), Via::Address(it))),
+            );
         }
         for address in known.announced {
-            if !targets.iter().any(|(_, it)| *it == Some(address)) {
-                targets.extend(known.urls.iter().map(|url| (url.clone(), Some(address))));
+            if !targets.iter().any(|(_, it)| *it == Via::Address(address)) {
+                targets.extend(
+                    known
+                        .urls
+                        .iter()
+                        .map(|url| (url.clone(), Via::Address(address))),
+                );
             }
         }
         targets.extend(known.answered);
         targets
     }
 
-    async fn attempt(&self, (url, address): &Target) -> Result<Http2, Status> {
-        let dialled = self.dial.dial_at(url, *address).await;
-        let (socket, reached) = dialled.map_err(|it| Status::unavailable(it.to_string()))?;
-        let connection = Http2::start(socket).await?;
+    async fn attempt(&self, (url, via): &Target) -> Result<Http2, Status> {
+        let dialled = match *via {
+            Via::Url => self.dial.dial_at(url, None),
+            Via::Address(address) => self.dial.dial_at(url, Some(address)),
+            Via::Callback => self.dial.called_back(url, self.caller.to),
+        };
+        let (socket, reached) = dialled
+            .await
+            .map_err(|it| Status::unavailable(it.to_string()))?;
+        let mut connection = Http2::start(socket).await?;
         if self.caller.to != 0 {
+            let watcher = Watcher {
+                caller: self.caller,
+                dial: self.dial.clone(),
+                timing: self.timing,
+                address: reached,
+            };
+            connection = connection.watched(|it| watcher.run(it));
             connection.identify(self.caller).await?;
         }
-        self.known.lock().answered = Some((url.clone(), reached));
+        if *via != Via::Callback {
+            self.known.lock().answered =
+                Some((url.clone(), reached.map_or(Via::Url, Via::Address)));
+        }
         Ok(connection)
     }
 }

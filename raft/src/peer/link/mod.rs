@@ -1,10 +1,12 @@
 //! The connections to other members. A member has one for each purpose, which all callers share and
 //! which outlasts terms.
 //!
-//! `locate` finds the address at which a member answers, and `http2` is one connection.
+//! `locate` finds the address at which a member answers, `http2` is one connection, and `receipts`
+//! closes one that makes no progress.
 
 mod http2;
 mod locate;
+mod receipts;
 #[cfg(test)]
 mod tests;
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::peer::{Connection, Dialled, GrpcTransport, PeerError, Transport as _};
+use futures_util::{StreamExt as _, stream::BoxStream};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::{collections::BTreeMap, convert::Infallible, io};
 use sternpost_proto::internal as pb;
@@ -14,7 +15,12 @@ const MEMBER: u64 = 2;
 struct Hosts {
     running: Arc<Mutex<BTreeMap<u16, (u64, Duration)>>>,
     dials: Arc<Mutex<usize>>,
+    /// The number of the receipt for the beat of each number, if it gets one. Without this function,
+    /// the members run an earlier release.
+    receipts: Arc<Mutex<Option<Numbering>>>,
 }
+
+type Numbering = fn(u64) -> Option<u64>;
 
 impl Hosts {
     fn with(running: &[(u16, (u64, Duration))]) -> (Self, GrpcTransport) {
@@ -35,6 +41,18 @@ impl Hosts {
         };
         let refusal = || Status::failed_precondition("another member");
         (id == MEMBER).then(|| answer.into()).ok_or_else(refusal)
+    }
+
+    fn receipts(
+        &self,
+        beats: tonic::Streaming<pb::Beat>,
+    ) -> Result<tonic::Response<BoxStream<'static, Result<pb::Receipt, Status>>>, Status> {
+        let numbering = self.receipts.lock().ok_or(Status::unimplemented(""))?;
+        let receipts = beats.filter_map(move |beat| async move {
+            let (number, callback) = (numbering(beat.ok()?.number)?, None);
+            Some(Ok(pb::Receipt { number, callback }))
+        });
+        Ok(tonic::Response::new(receipts.boxed()))
     }
 }
 
@@ -57,11 +75,20 @@ impl Dial for Hosts {
             return Box::pin(std::future::pending());
         };
         let hosts = self.clone();
-        let members = move |_: tonic::Request<pb::MembersRequest>| hosts.clone().members(port);
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let members = tower::service_fn(members.clone());
-            let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
-            async move { Ok::<_, Infallible>(grpc.unary(members, request).await) }
+            let hosts = hosts.clone();
+            async move {
+                if request.uri().path().ends_with("/Receipts") {
+                    let receipts =
+                        |it: tonic::Request<_>| std::future::ready(hosts.receipts(it.into_inner()));
+                    let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
+                    return Ok(grpc.streaming(tower::service_fn(receipts), request).await);
+                }
+                let members =
+                    move |_: tonic::Request<pb::MembersRequest>| hosts.clone().members(port);
+                let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
+                Ok::<_, Infallible>(grpc.unary(tower::service_fn(members), request).await)
+            }
         });
         let (near, far) = tokio::io::duplex(1 << 16);
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -144,5 +171,34 @@ async fn calls_to_a_vanished_host_end_and_the_member_is_reached_where_it_calls_f
         lost.await.unwrap().unwrap_err();
         transport.note_addresses(caller(), vec![address(2)]);
         assert_eq!(call(&transport, &["1"], Purpose::Replication).await, Ok(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_is_closed_only_if_its_receipts_stop_or_have_a_gap() {
+    let table: [(Option<Numbering>, Option<u64>); 4] = [
+        (None, None),
+        (Some(Some), None),
+        (Some(|beat| (beat < 3).then_some(beat)), Some(8)),
+        (Some(|beat| (beat != 3).then_some(beat)), Some(4)),
+    ];
+    for (receipts, closed_after_secs) in table {
+        let (hosts, transport) = Hosts::with(&[(1, (MEMBER, Duration::ZERO))]);
+        *hosts.receipts.lock() = receipts;
+        let (connection, begun) = (
+            transport.member_connection(Route {
+                caller: caller(),
+                urls: vec!["1".into()],
+                purpose: Purpose::Replication,
+            }),
+            Instant::now(),
+        );
+        connection.0.connect().await.unwrap();
+        hosts.running.lock().insert(1, (MEMBER, 100 * SECOND));
+        let answer = call(&transport, &["1"], Purpose::Replication).await;
+        assert_eq!(
+            answer.err().map(|_| begun.elapsed().as_secs()),
+            closed_after_secs
+        );
     }
 }

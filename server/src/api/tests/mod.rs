@@ -248,6 +248,7 @@ impl TestServer {
         let node = RaftNode::open(options).unwrap();
         let members = GrpcTransport::plain(config.election_timeout);
         let tokens = Tokens::load(&config).unwrap();
+        let members = (members, Arc::default());
         let services = Services::start(config, (node, None), metrics, standing, tokens, members);
         let stopping = CancellationToken::new();
         let port = Port::new(&services, &stopping);
