@@ -49,6 +49,27 @@ pub fn receiver(packet: &[u8]) -> Option<u8> {
     address.last().copied().filter(|_| ours)
 }
 
+/// Whether a packet opens a TCP connection: it has the flag SYN, but not ACK.
+pub fn is_dial(packet: &[u8]) -> bool {
+    let (protocol, header) = match packet.first() {
+        Some(first) if first >> 4 == 4 => (packet.get(9), usize::from(first & 0xf) * 4),
+        _ => (packet.get(6), 40),
+    };
+    protocol == Some(&6)
+        && packet
+            .get(header + 13)
+            .is_some_and(|flags| flags & 0x12 == 0x02)
+}
+
+/// Moves the calling thread into a network namespace.
+pub fn enter(namespace: RawFd) -> Result<(), String> {
+    // SAFETY: the call only changes the network namespace of this thread.
+    match unsafe { libc::setns(namespace, libc::CLONE_NEWNET) } {
+        0 => Ok(()),
+        _ => Err(last("cannot enter a network namespace")),
+    }
+}
+
 /// A host's TUN device, as seen by the switch (the thread that forwards packets between hosts).
 pub struct Device {
     /// The number of the host.

@@ -9,6 +9,8 @@ use std::time::Duration;
 pub struct Rule {
     /// Drop all packets.
     pub cut: bool,
+    /// Drop the packets that open a TCP connection, as a firewall does.
+    pub refuses_dials: bool,
     /// Percentage of lost packets.
     pub loss_percent: u32,
     /// Percentage of duplicated packets.
@@ -26,6 +28,7 @@ impl Rule {
     /// A link that drops all packets.
     pub const CUT: Self = Self {
         cut: true,
+        refuses_dials: false,
         loss_percent: 0,
         duplicate_percent: 0,
         delay: Duration::ZERO,

@@ -117,6 +117,19 @@ impl Network {
         }
     }
 
+    /// Runs `work` on a host. The threads that it starts run there too.
+    ///
+    /// # Panics
+    /// When the host does not exist, or `work` panics.
+    pub fn on_host<T: Send>(&self, number: u8, work: impl FnOnce() -> T + Send) -> T {
+        let namespace = self.namespace(number);
+        std::thread::scope(|scope| {
+            let thread = scope.spawn(move || device::enter(namespace).map(|()| work()));
+            let result = thread.join().expect("the work doesn't panic");
+            result.expect("the test may enter its own hosts")
+        })
+    }
+
     /// A descriptor of the host's network namespace, with which a process can enter it.
     ///
     /// # Panics

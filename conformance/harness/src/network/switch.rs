@@ -2,7 +2,7 @@
 
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
-use super::device::{Device, PACKET_MAX, receiver};
+use super::device::{Device, PACKET_MAX, is_dial, receiver};
 use super::links::Links;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -101,7 +101,7 @@ impl Switch {
             return;
         };
         let rule = self.links.rule(from, to);
-        if rule.cut || self.chance(rule.loss_percent) {
+        if rule.cut || rule.refuses_dials && is_dial(packet) || self.chance(rule.loss_percent) {
             return;
         }
         let copies = 1 + usize::from(self.chance(rule.duplicate_percent));

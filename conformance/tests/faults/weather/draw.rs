@@ -26,6 +26,23 @@ pub struct Weather {
     pub fault: Fault,
     /// The role of the member that the fault hits.
     pub victim: usize,
+    /// What happens to the connections of the member with this role, together with the fault.
+    pub trouble: Option<(Trouble, usize)>,
+}
+
+/// A fault of a member's proxy or firewall.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Trouble {
+    /// The proxy holds back all bytes for this time.
+    Stall(Duration),
+    /// The proxy discards all bytes for this time. Without TLS, that could corrupt either server.
+    Loss(Duration),
+    /// The proxy resets its connections.
+    Reset,
+    /// The connections to the member are reset, and its firewall accepts no new ones.
+    ClosedInbound,
+    /// All connections are reset, and the member's firewall lets it open no new ones.
+    ClosedOutbound,
 }
 
 /// The members that a condition applies to.
@@ -67,6 +84,7 @@ impl Weather {
         let layout = Layout {
             members: one_of(rng, [3, 3, 5]),
             has_tls: rng.random(),
+            has_proxies: false,
             timeouts: if rng.random_ratio(1, 4) {
                 Timeouts::STORAGEOS
             } else {
@@ -88,7 +106,7 @@ impl Weather {
         );
         let slow_dns = Dns::Slow(millis(rng, 200..=3000));
         let freeze = Fault::Freeze(layout.timeouts.election * rng.random_range(5..=40) / 10);
-        Self {
+        let mut weather = Self {
             seed,
             layout,
             syncs: rng.random_ratio(2, 3).then_some(syncs),
@@ -98,7 +116,12 @@ impl Weather {
             lead_time: millis(rng, 4000..=6000),
             fault: one_of(rng, [Fault::Kill, freeze, Fault::Restart, Fault::Move]),
             victim: one_of(rng, [0, 0, 0, 1]),
-        }
+            trouble: None,
+        };
+        let trouble = (Trouble::draw(rng, layout.has_tls), rng.random_range(0..3));
+        weather.layout.has_proxies = rng.random();
+        weather.trouble = weather.layout.has_proxies.then_some(trouble);
+        weather
     }
 
     /// The time that a sync takes on the member with this role.
@@ -148,6 +171,7 @@ impl fmt::Display for Weather {
             timeouts,
             cpu,
             has_tls,
+            ..
         } = layout;
         let conditions = [
             has_tls.then(|| "TLS".to_owned()),
@@ -155,6 +179,8 @@ impl fmt::Display for Weather {
             self.syncs.map(|(it, on)| format!("syncs {it:?} on {on:?}")),
             (!round_trip.is_zero()).then(|| format!("round trip {round_trip:?}")),
             self.link.map(|(it, on)| format!("{it:?} on {on:?}")),
+            self.trouble
+                .map(|(it, role)| format!("{it:?} at Role({role})")),
             (*dns != Dns::Fast).then(|| format!("DNS {dns:?}")),
             (*cpu != Cpu::Free).then(|| format!("CPU {cpu:?}")),
         ];
@@ -163,6 +189,34 @@ impl fmt::Display for Weather {
             .iter()
             .flatten()
             .try_for_each(|it| write!(f, ", {it}"))
+    }
+}
+
+impl Trouble {
+    fn draw(rng: &mut StdRng, has_tls: bool) -> Self {
+        let time = millis(rng, 500..=4000);
+        let loss = if has_tls {
+            Self::Loss(time)
+        } else {
+            Self::Stall(time)
+        };
+        one_of(
+            rng,
+            [
+                Self::Stall(time),
+                loss,
+                loss,
+                Self::Reset,
+                Self::ClosedInbound,
+                Self::ClosedOutbound,
+            ],
+        )
+    }
+
+    /// Whether the firewall of the member `troubled` drops a dial.
+    pub fn refuses_dial(self, troubled: usize, from: usize, to: usize) -> bool {
+        self == Self::ClosedInbound && to == troubled
+            || self == Self::ClosedOutbound && from == troubled
     }
 }
 
@@ -206,5 +260,11 @@ fn sixty_seeds_combine_each_fault_with_each_condition() {
             let has_both = |it: &String| it.starts_with(fault) && it.contains(condition);
             assert!(drawn.iter().any(has_both), "{fault}, {condition}");
         }
+    }
+    for trouble in ["Stall", "Loss(", "Reset", "ClosedInbound", "ClosedOutbound"] {
+        assert!(
+            drawn.iter().filter(|it| it.contains(trouble)).count() > 1,
+            "{trouble}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Wherever etcd stays up, Sternpost stays up: on slow disks, slow links, bad DNS and busy hosts.
+//! Wherever etcd stays up, Sternpost stays up: on slow disks, slow links, bad DNS and busy hosts, and
+//! behind proxies and firewalls.
 //!
 //! A seed draws an environment and a fault. A cluster of each server goes through them at the same
 //! time, under the same load. Where etcd serves again, Sternpost must do so within 1.5 times etcd's
@@ -10,6 +11,7 @@ mod cpu;
 mod draw;
 mod history;
 mod load;
+mod proxy;
 mod scenarios;
 mod site;
 mod trial;

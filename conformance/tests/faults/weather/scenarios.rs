@@ -1,7 +1,7 @@
 //! Single conditions that must not stop a cluster. etcd passes these tests as `STERNPOST_BIN`.
 
 use super::cpu::Cpu;
-use super::draw::Dns;
+use super::draw::{Dns, Trouble};
 use super::site::{self, Layout, Site, Timeouts, in_time, put_request};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -11,13 +11,25 @@ use sternpost_proto::etcdserverpb as pb;
 
 const MEMBERS: usize = 3;
 
+const PLAIN: Layout = Layout {
+    members: MEMBERS,
+    has_tls: false,
+    has_proxies: false,
+    timeouts: Timeouts::DEFAULT,
+    cpu: Cpu::Free,
+};
+
+const SERVICE_MESH: Layout = Layout {
+    has_tls: true,
+    has_proxies: true,
+    ..PLAIN
+};
+
 fn run(timeouts: Timeouts, scenario: impl FnOnce(&mut Site) + Send) {
-    let layout = Layout {
-        members: MEMBERS,
-        has_tls: false,
-        timeouts,
-        cpu: Cpu::Free,
-    };
+    run_on(Layout { timeouts, ..PLAIN }, scenario);
+}
+
+fn run_on(layout: Layout, scenario: impl FnOnce(&mut Site) + Send) {
     let logs = tempfile::tempdir().expect("the temporary directory is writable");
     if site::is_supported() {
         site::run(Kind::Sternpost, layout, 0, logs.path(), scenario);
@@ -85,6 +97,96 @@ fn a_large_put_passes_a_narrow_link_without_an_election() {
         };
         let found = site.call(0, "a get", async |mut it| it.kv.range(get.clone()).await);
         assert_eq!(found.count, 1);
+    });
+}
+
+#[test]
+fn a_connection_that_a_proxy_forgets_is_replaced() {
+    run_on(SERVICE_MESH, |site| {
+        let leader = site.wait_leader();
+        let proxy = site.proxy((leader + 1) % MEMBERS);
+        proxy.forget_a_connection();
+        site.call(leader, "a large put", async |mut it| {
+            it.kv.put(put_request("large", 100_000)).await
+        });
+        let begun = Instant::now();
+        site.wait_serving();
+        assert!(proxy.has_forgotten());
+        // Half of the time that an unanswered entry or ping may take.
+        assert!(
+            begun.elapsed() < Duration::from_secs(30),
+            "{:?}",
+            begun.elapsed()
+        );
+    });
+}
+
+#[test]
+fn a_connection_stays_while_a_large_put_passes_a_narrow_link() {
+    run_on(SERVICE_MESH, |site| {
+        let (leader, begun) = (site.wait_leader(), Instant::now());
+        let follower = (leader + 1) % MEMBERS;
+        site.set_links(|_, to| Rule {
+            bytes_per_sec: (to == follower).then_some(125_000),
+            ..Rule::default()
+        });
+        let mut client = site.client(leader);
+        let put = client.kv.put(put_request("large", 1_000_000));
+        site.runtime.block_on(put).unwrap();
+        // Each new connection would begin the entry again, and so never deliver it.
+        site.call(follower, "a put", async |mut it| {
+            it.kv.put(put_request("small", 1)).await
+        });
+        assert!(begun.elapsed() > Duration::from_secs(7));
+    });
+}
+
+#[test]
+fn a_member_serves_and_leads_if_only_one_side_can_dial() {
+    for trouble in [Trouble::ClosedInbound, Trouble::ClosedOutbound] {
+        run_on(SERVICE_MESH, |site| {
+            let leader = site.wait_leader();
+            close_firewall(site, trouble, leader);
+            (0..MEMBERS).for_each(|nth| site.proxy(nth).reset());
+            site.wait_serving();
+            site.kill(leader);
+            site.wait_serving();
+            site.start(leader);
+            site.wait_serving();
+        });
+    }
+}
+
+#[test]
+fn a_member_joins_through_a_closed_peer_port() {
+    run(Timeouts::DEFAULT, |site| {
+        let id = site.status(0).header.unwrap().member_id;
+        site.stop(0);
+        site.wait_serving();
+        site.call(1, "a removal", async |mut it| {
+            it.cluster
+                .member_remove(pb::MemberRemoveRequest { id })
+                .await
+        });
+        let add = pb::MemberAddRequest {
+            peer_ur_ls: vec![site.members[0].peer_url.clone()],
+            is_learner: false,
+        };
+        site.call(1, "an addition", async |mut it| {
+            it.cluster.member_add(add.clone()).await
+        });
+        site.wait_serving();
+        close_firewall(site, Trouble::ClosedInbound, 0);
+        site.empty(0);
+        site.start(0);
+        site.wait_serving();
+    });
+}
+
+fn close_firewall(site: &Site, trouble: Trouble, nth: usize) {
+    site.set_links(|from, to| Rule {
+        refuses_dials: trouble.refuses_dial(nth, from, to),
+        ..Rule::default()
     });
 }
 

@@ -2,6 +2,7 @@
 //! each other by name, and each has a spare host to move to.
 
 use super::cpu::{Cpu, CpuLimits};
+use super::proxy::{BACKEND, Proxy};
 use std::fs::File;
 use std::io::Read;
 use std::net::Ipv4Addr;
@@ -31,6 +32,8 @@ const NAMES: [&str; 5] = ["m0.test", "m1.test", "m2.test", "m3.test", "m4.test"]
 pub struct Layout {
     pub members: usize,
     pub has_tls: bool,
+    /// Whether each member's peer port is behind a proxy.
+    pub has_proxies: bool,
     pub timeouts: Timeouts,
     pub cpu: Cpu,
 }
@@ -56,6 +59,7 @@ pub struct Member {
     pub disk: SlowSyncs,
     pub peer_url: String,
     host: u8,
+    proxy: Option<Proxy>,
     process: Option<Process>,
 }
 
@@ -128,6 +132,7 @@ impl<'a> Site<'a> {
             disk: SlowSyncs::default(),
             peer_url: peer_url(nth),
             host: hosts(nth)[0],
+            proxy: layout.has_proxies.then(|| proxy(network, hosts(nth)[0])),
             process: None,
         });
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -151,6 +156,10 @@ impl<'a> Site<'a> {
     /// Starts a member, and returns at once.
     pub fn start(&mut self, nth: usize) {
         let member = &self.members[nth];
+        let listener = match member.proxy {
+            Some(_) => self.credentials.url(&BACKEND.to_string()),
+            None => self.url(member.host, 2380),
+        };
         let mut words = self.cpu.launcher(nth);
         words.extend([
             self.kind.program().display().to_string(),
@@ -158,7 +167,7 @@ impl<'a> Site<'a> {
             format!("--data-dir={}/m{nth}", self.data.path().display()),
             format!("--listen-client-urls={}", self.url(member.host, 2379)),
             format!("--advertise-client-urls={}", self.url(member.host, 2379)),
-            format!("--listen-peer-urls={}", self.url(member.host, 2380)),
+            format!("--listen-peer-urls={listener}"),
             format!("--initial-advertise-peer-urls={}", member.peer_url),
         ]);
         words.extend_from_slice(&self.flags);
@@ -174,6 +183,20 @@ impl<'a> Site<'a> {
 
     pub fn process(&self, nth: usize) -> &Process {
         self.members[nth].process.as_ref().expect("the member runs")
+    }
+
+    pub fn proxy(&self, nth: usize) -> &Proxy {
+        self.members[nth]
+            .proxy
+            .as_ref()
+            .expect("the layout has proxies")
+    }
+
+    /// Deletes a stopped member's data. It then joins the running cluster when it starts.
+    pub fn empty(&mut self, nth: usize) {
+        std::fs::remove_dir_all(self.data.path().join(format!("m{nth}"))).expect("it has data");
+        self.flags
+            .push("--initial-cluster-state=existing".to_owned());
     }
 
     pub fn kill(&mut self, nth: usize) {
@@ -193,7 +216,9 @@ impl<'a> Site<'a> {
         for host in (0..self.members.len()).flat_map(hosts) {
             self.network.links().set_both(host, old, Rule::CUT);
         }
-        self.members[nth].host = new;
+        let member = &mut self.members[nth];
+        member.host = new;
+        member.proxy = member.proxy.take().map(|_| proxy(self.network, new));
     }
 
     /// The URL at which a member listens for peers after [`Self::relocate`].
@@ -301,6 +326,11 @@ pub async fn in_time<T>(
     let answer = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
     let answer = answer.map_err(|_| Status::deadline_exceeded("no answer"))?;
     answer.map(Response::into_inner)
+}
+
+fn proxy(network: &Network, host: u8) -> Proxy {
+    let address = (address(network, host), 2380).into();
+    network.on_host(host, move || Proxy::start(address))
 }
 
 /// A member's first host, and its spare one.

@@ -1,6 +1,6 @@
 //! Takes a cluster of each server through the same environment and fault, at the same time.
 
-use super::draw::{Dns, Fault, Weather};
+use super::draw::{Dns, Fault, Trouble, Weather};
 use super::history::{History, Outage};
 use super::load::Load;
 use super::site::{self, Site};
@@ -65,6 +65,7 @@ fn run(site: &mut Site, weather: &Weather, other: &Rendezvous, requests: &Path) 
     let victim = (site.leader().unwrap_or(leader) + weather.victim) % site.members.len();
     load.avoid(victim);
     let fault = Instant::now();
+    disturb(site, weather, leader);
     inject(site, &load, weather.fault, victim);
     wait_recovery(site, &load, weather, fault);
     other.meet();
@@ -87,6 +88,28 @@ fn worsen(site: &mut Site, weather: &Weather, leader: usize) {
     site.set_links(|from, to| weather.rule(role(from), role(to)));
     site.dns.set_delay(weather.dns.delay());
     site.cpu.start_neighbours();
+}
+
+/// Begins the trouble. Roles count from `leader`, as those of the links do.
+fn disturb(site: &Site, weather: &Weather, leader: usize) {
+    let Some((trouble, troubled)) = weather.trouble else {
+        return;
+    };
+    let size = site.members.len();
+    let (role, nth) = (
+        |nth: usize| (nth + size - leader) % size,
+        (leader + troubled) % size,
+    );
+    site.set_links(|from, to| Rule {
+        refuses_dials: trouble.refuses_dial(nth, from, to),
+        ..weather.rule(role(from), role(to))
+    });
+    match trouble {
+        Trouble::Stall(time) => site.proxy(nth).stall(time),
+        Trouble::Loss(time) => site.proxy(nth).lose(time),
+        Trouble::Reset | Trouble::ClosedInbound => site.proxy(nth).reset(),
+        Trouble::ClosedOutbound => (0..size).for_each(|it| site.proxy(it).reset()),
+    }
 }
 
 fn inject(site: &mut Site, load: &Load, fault: Fault, victim: usize) {
