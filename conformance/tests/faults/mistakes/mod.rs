@@ -2,5 +2,6 @@
 //! majority keeps serving and no acknowledged write is lost.
 
 mod damage;
+mod seeded;
 mod starts;
 mod steps;
