@@ -8,8 +8,8 @@ use super::{
     first::{initial_identity, nodes},
     ids::restored_cluster_id,
 };
-use crate::inventory::{LOST_AND_FOUND, path_error};
-use crate::takeover::placeholder;
+use crate::inventory::{Holding, Inventory, LOST_AND_FOUND, path_error};
+use crate::takeover::{log_files, placeholder};
 use anyhow::bail;
 use std::{fs, io, path::Path};
 use sternpost_config::Config;
@@ -84,7 +84,8 @@ fn clear(staging: &Path) -> anyhow::Result<()> {
         .try_for_each(|it| layout::remove_dir(it).map_err(|error| path_error(it, &error)))
 }
 
-/// Refuses to restore over existing data.
+/// Refuses to restore over existing data. A mount point can't be renamed, so the data directory may
+/// keep a renamed `member`, and the log directory may exist.
 fn check_free(config: &Config) -> anyhow::Result<()> {
     let dir = &config.data_dir;
     let is_free = match fs::read_dir(dir) {
@@ -95,17 +96,35 @@ fn check_free(config: &Config) -> anyhow::Result<()> {
             })
         }),
     };
-    if !is_free {
+    if !is_free && !has_only_former_member(dir) {
         bail!(
             "data-dir {:?} not empty or could not be read",
             dir.display().to_string()
         );
     }
     let wal = &config.wal_dir;
-    if !wal.as_os_str().is_empty() && wal.exists() {
-        bail!("wal-dir {:?} exists", wal.display().to_string());
+    if !wal.as_os_str().is_empty() && has_log(wal).map_err(|error| path_error(wal, &error))? {
+        bail!(
+            "wal-dir {:?} exists and has a log: move its files away",
+            wal.display().to_string()
+        );
     }
     Ok(())
+}
+
+/// Whether the directory has no `member`, but such a directory under another name.
+fn has_only_former_member(dir: &Path) -> bool {
+    let is_member = |path: &Path| {
+        let has_data = Inventory::find(path, None).is_ok_and(|it| it.holding != Holding::Nothing);
+        path != layout::restoring(dir) && (has_data || layout::lock(path).is_file())
+    };
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    !layout::member(dir).exists() && entries.any(|it| is_member(&it.path()))
+}
+
+/// Whether the directory has a log of Sternpost or of etcd.
+fn has_log(dir: &Path) -> io::Result<bool> {
+    Ok(sternpost_raft::wal::Contents::of(dir)?.has_log || !log_files(dir)?.is_empty())
 }
 
 /// Syncs all directories, then moves the member's directory into place.
@@ -155,14 +174,17 @@ mod tests {
             .to_string();
         assert!(again.ends_with("not empty or could not be read"), "{again}");
 
-        config.data_dir = dir.path().join("other");
-        config.wal_dir = dir.path().join("wal");
-        fs::create_dir(&config.wal_dir).unwrap();
+        let data_dir = std::mem::replace(&mut config.data_dir, dir.path().join("other"));
+        config.wal_dir = data_dir.join("member/wal");
         let taken = restore(&config, |_, _| Ok((-1, -1)))
             .unwrap_err()
             .to_string();
-        assert!(taken.ends_with("exists"), "{taken}");
-        fs::remove_dir(&config.wal_dir).unwrap();
+        assert!(taken.contains("exists and has a log"), "{taken}");
+
+        // Both directories are mount points.
+        fs::rename(data_dir.join("member"), data_dir.join("old")).unwrap();
+        (config.data_dir, config.wal_dir) = (data_dir, dir.path().join("wal"));
+        fs::create_dir(&config.wal_dir).unwrap();
         restore(&config, |_, _| Ok((-1, -1))).unwrap();
         assert!(DataDir::open(&config).unwrap().initialized);
     }
