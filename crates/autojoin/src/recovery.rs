@@ -127,7 +127,7 @@ impl Recovery {
         if !missing.is_empty() {
             let _ = writeln!(
                 plan,
-                "These members must never start with their old data: {missing:?}"
+                "These members must never start with their old data: {missing:?}. If a disk of theirs remains, even a damaged one, `sternpost check` may find more writes than this recovery keeps."
             );
         }
         Ok(plan)
@@ -276,7 +276,7 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> anyhow::Result<(&PeerStatu
     let missing: Vec<&str> = missing.map(|voter| voter.name.as_str()).collect();
     if !missing.is_empty() && !missing_are_lost {
         bail!(
-            "these members don't report their logs and may have newer data: {missing:?}; start them, or add --missing-are-lost if they will never come back"
+            "these members don't report their logs and may have newer data: {missing:?}; start them. If one fails to start, its damaged data may still have the newest writes: stop all members, and run `sternpost check` on all their directories. Add --missing-are-lost only if their disks are gone"
         );
     }
     Ok((source, missing))

@@ -39,7 +39,8 @@ pub struct Recover {
     /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Continue without unreachable members; if they are still running, this causes a split brain
+    /// Continue without unreachable members, and give up the writes that only their disks have; if
+    /// they are still running, this causes a split brain
     #[arg(long)]
     missing_are_lost: bool,
     /// Source of the data
