@@ -37,8 +37,8 @@ pub mod wal;
 pub use apply::{ChangeItem, ChangeReader, Changes, Feed, FeedItem, FeedReader, Published};
 pub use consensus::{MemberProgress, MembershipChange, Progress, roster};
 pub use node::{
-    Fingerprint, InitialCluster, Inspected, LogBuilder, LogReader, NewestState, NodeOptions,
-    NodeStatus, Prepared, RaftNode, Scrubber, inspect, purge_log,
+    Fingerprint, InitialCluster, Inspected, IntactLog, Kinship, LogBuilder, LogReader, NewestState,
+    NodeOptions, NodeStatus, Prepared, RaftNode, Route, Scrubber, inspect, purge_log,
 };
 pub use space::{Admitted, EXHAUSTED, Growth, NoRoom, Space};
 pub use state::Stores;

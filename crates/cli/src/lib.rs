@@ -25,6 +25,8 @@ mod print;
 mod progress;
 mod refusal;
 mod remote;
+mod rescue;
+mod restore;
 mod snapshot;
 mod source;
 mod top;

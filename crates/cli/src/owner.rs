@@ -5,6 +5,7 @@ use std::{
     os::unix::fs::{MetadataExt as _, lchown},
     path::Path,
 };
+use sternpost_storage::layout;
 
 /// The user ID of root.
 const ROOT: u32 = 0;
@@ -36,6 +37,32 @@ pub fn restore_owner_of_folders(dir: &Path) -> io::Result<()> {
         if entry.file_type()?.is_dir() {
             restore_owner(&entry.path())?;
         }
+    }
+    Ok(())
+}
+
+/// Gives a member that root has just restored to the owner of its data directory. `wal_dir` is empty
+/// by default. The other folders in both directories may be sources, and stay as they are.
+pub fn restore_owner_of_member(data_dir: &Path, wal_dir: &Path) -> io::Result<()> {
+    let owner = fs::metadata(data_dir)?;
+    if !rustix::process::geteuid().is_root() || owner.uid() == ROOT {
+        return Ok(());
+    }
+    let member = layout::member(data_dir);
+    let wal = layout::log(&member, Some(wal_dir));
+    for dir in [
+        layout::store(&member),
+        layout::etcd_snap(&member),
+        wal,
+        member,
+    ] {
+        for entry in layout::if_found(fs::read_dir(&dir))?.into_iter().flatten() {
+            let path = entry?.path();
+            if path.is_file() {
+                lchown(path, Some(owner.uid()), Some(owner.gid()))?;
+            }
+        }
+        layout::if_found(lchown(dir, Some(owner.uid()), Some(owner.gid())))?;
     }
     Ok(())
 }

@@ -42,6 +42,7 @@ fn expected_arguments(command: &str) -> &'static str {
     match found.and_then(|it| it.get_positionals().next()) {
         None => "takes only flags",
         Some(_) if command == "check" => "requires a data directory or --backup-url",
+        Some(_) if command == "snapshot restore" => "requires at least one argument",
         Some(argument) if argument.is_required_set() || CHECKED_LATE.contains(&command) => {
             "requires exactly one argument"
         }
@@ -183,12 +184,13 @@ mod tests {
             assert!(failure.text().starts_with(why), "{}", failure.text());
             assert_eq!(failure.code(), 1, "{spelling}");
         }
-        for spelling in ["snapshot status", "snapshot restore a b"] {
+        for spelling in ["snapshot status", "snapshot status a b"] {
             let failure = refused(spelling);
             assert!(failure.text().contains(" requires exactly one argument"));
             assert_eq!(failure.code(), 128, "{spelling}");
         }
         assert_eq!(refused("check").code(), 128);
+        assert_eq!(refused("snapshot restore").code(), 128);
         let usage = "\nRun 'etcdutl snapshot status --help' for usage.";
         assert!(refused("snapshot status --rev 5").text().ends_with(usage));
     }

@@ -3,11 +3,15 @@
 //! After a crash the store lacks the newest writes, so the log is applied to it in memory. That
 //! includes entries that are not known to be committed, because they may have been acknowledged.
 
-use super::data;
+use super::{data, intact_log::IntactLog};
 use crate::{
     apply::unawaited_entry,
     types::{Entry, EntryPayload, Identity, LogId, OpenError, codec, log_id},
-    wal::{files::Directory, recover::recover, salvage::SalvagedLog},
+    wal::{
+        files::Directory,
+        recover::recover,
+        salvage::{SalvagedLog, Splice},
+    },
 };
 use prost::Message as _;
 use std::{
@@ -16,7 +20,7 @@ use std::{
     path::Path,
     sync::Arc,
 };
-use sternpost_proto::internal::command::Verb;
+use sternpost_proto::internal::{Command, command::Verb};
 use sternpost_storage::{
     Fault, LogMark, ReadView, StatePoint, StorageOptions, layout,
     offline::{self, CheckedStore, Replay},
@@ -32,12 +36,16 @@ pub struct Inspected {
     pub damage: Vec<OpenError>,
     /// The newest state that the intact parts lead to, if there is any.
     pub state: Option<NewestState>,
+    /// The intact entries of the log.
+    pub log: IntactLog,
 }
 
 /// A store with its log applied.
 pub struct NewestState {
     /// The state.
     pub view: Arc<ReadView>,
+    /// The last entry in the store's files; `None` if the log alone has led to the state.
+    pub flushed: Option<LogMark>,
     /// The consecutive states from that of the store's files up to `view`.
     pub points: Vec<StatePoint>,
     /// The newest of them that is known to be committed.
@@ -53,10 +61,11 @@ pub struct NewestState {
 pub struct Fingerprint {
     /// The term of the entry.
     pub term: u64,
-    /// The CRC-32C of the entry. Each command has a random ID.
+    /// The CRC-32C of the entry. Each command has a random ID. 0 for a leader's first entry, which
+    /// members of different versions store differently.
     pub checksum: u32,
-    /// Whether it is a command, and neither a membership nor a leader's first entry.
-    pub is_command: bool,
+    /// Whether it is a client's change of keys, leases, users, roles or limits.
+    pub is_write: bool,
 }
 
 /// Reads the log in `wal` and the store, unless that doesn't exist. Calls `progress` with the size of
@@ -79,7 +88,7 @@ pub fn inspect(
                 .extend(range.and_then(|range| continuity(checked, range, wal, &store.path).err()));
             replay(
                 has_store.then_some(store),
-                &log,
+                &[&log],
                 checked.map_or(0, |it| it.events),
             )?
         }
@@ -90,10 +99,10 @@ pub fn inspect(
             // Checksums show which rows are damaged. Rows that contradict each other don't.
             let has_good_rows = matches!(fault, Fault::DamagedFiles(_));
             damage.push(fault.into());
-            let partial = has_good_rows.then(|| replay(Some(store), &log, 0).ok().flatten());
+            let partial = has_good_rows.then(|| replay(Some(store), &[&log], 0).ok().flatten());
             match partial.flatten().filter(|it| is_restorable(&it.view)) {
                 Some(state) => Some(NewestState { events: 0, ..state }),
-                None => replay(None, &log, 0)?,
+                None => replay(None, &[&log], 0)?,
             }
         }
     };
@@ -105,6 +114,7 @@ pub fn inspect(
         }),
         damage,
         state,
+        log: IntactLog(log),
     })
 }
 
@@ -141,18 +151,21 @@ fn continuity(
     data::check(applied, &log, wal, store)
 }
 
-/// Applies the log to a store with this many `events`, or to an empty one.
-fn replay(
+/// Applies the first log to a store with this many `events`, or to an empty one. The other logs
+/// fill its gaps.
+pub(super) fn replay(
     store: Option<&StorageOptions>,
-    log: &SalvagedLog,
+    logs: &[&SalvagedLog],
     events: u64,
 ) -> Result<Option<NewestState>, Fault> {
     let mut replay = Replay::open(store)?;
-    let mut committed = replay.points.last().copied();
-    for entry in log.entries_after(replay.applied().map(|it| log_id(it.term, it.index))) {
+    let (flushed, mut committed) = (replay.applied(), replay.points.last().copied());
+    let splice = Splice::find(logs, flushed.map(|it| log_id(it.term, it.index)));
+    let log = logs.first();
+    for entry in splice.entries() {
         replay.apply(&unawaited_entry(&entry)?)?;
         let covers = |hint: LogId| hint.index >= entry.log_id.index;
-        if log.committed.is_some_and(covers) {
+        if log.and_then(|it| it.committed).is_some_and(covers) {
             committed = replay.points.last().copied();
         }
     }
@@ -162,31 +175,50 @@ fn replay(
     let comparable = last.filter(|_| view.digest_is_comparable());
     Ok(last.map(|_| NewestState {
         view,
+        flushed,
         points,
         committed: committed.unwrap_or_default(),
         events: events + added,
-        entries: fingerprints(log.entries_back_from(comparable)),
+        entries: fingerprints(log.iter().flat_map(|it| it.entries_back_from(comparable))),
     }))
 }
 
 /// Leaves out the entries whose form may differ between members: each writes entry 0 itself, and
 /// those before a `DigestBase` may have been translated from etcd's.
 fn fingerprints(newest_first: impl Iterator<Item = Entry>) -> BTreeMap<u64, Fingerprint> {
-    let is_digest_base = |entry: &Entry| match &entry.payload {
-        EntryPayload::Normal(data) => data
-            .command()
-            .is_ok_and(|it| matches!(it.verb, Some(Verb::DigestBase(_)))),
-        _ => false,
+    let is_digest_base = |entry: &Entry| {
+        command_of(entry).is_some_and(|it| matches!(it.verb, Some(Verb::DigestBase(_))))
     };
     let fingerprint = |entry: &Entry| Fingerprint {
         term: entry.log_id.leader_id.term,
-        checksum: crc32c::crc32c(&codec::entry_to_message(entry).encode_to_vec()),
-        is_command: matches!(entry.payload, EntryPayload::Normal(_)),
+        checksum: match &entry.payload {
+            EntryPayload::Normal(_) | EntryPayload::Membership(_) | EntryPayload::EtcdChange(_) => {
+                crc32c::crc32c(&codec::entry_to_message(entry).encode_to_vec())
+            }
+            _ => 0,
+        },
+        is_write: command_of(entry).is_some_and(|it| is_write(&it)),
     };
     newest_first
         .take_while(|it| it.log_id.index > 0 && !is_digest_base(it))
         .map(|it| (it.log_id.index, fingerprint(&it)))
         .collect()
+}
+
+pub(super) fn command_of(entry: &Entry) -> Option<Arc<Command>> {
+    match &entry.payload {
+        EntryPayload::Normal(data) => data.command().ok(),
+        _ => None,
+    }
+}
+
+fn is_write(command: &Command) -> bool {
+    match &command.verb {
+        Some(Verb::LeaseRevoke(revoke)) => revoke.expired_in_term == 0,
+        Some(Verb::Put(_) | Verb::DeleteRange(_) | Verb::Txn(_)) => true,
+        Some(Verb::LeaseGrant(_) | Verb::Auth(_) | Verb::Limits(_)) => true,
+        _ => false,
+    }
 }
 
 /// A restore reads only the history and the leases, and builds the indexes again.
@@ -201,7 +233,7 @@ fn is_restorable(view: &Arc<ReadView>) -> bool {
 mod tests {
     use super::*;
     use crate::types::Data;
-    use sternpost_proto::internal::{Command, DigestBase};
+    use sternpost_proto::internal::DigestBase;
 
     fn entry(index: u64, verb: Option<Verb>) -> Entry {
         let command = Command {

@@ -19,6 +19,7 @@ mod force;
 mod handle;
 mod initial_cluster;
 mod inspect;
+mod intact_log;
 mod log_builder;
 mod open;
 mod options;
@@ -38,6 +39,7 @@ pub use self::{
     handle::{NodeStatus, Prepared, RaftNode},
     initial_cluster::InitialCluster,
     inspect::{Fingerprint, Inspected, NewestState, inspect},
+    intact_log::{IntactLog, Kinship, Route},
     log_builder::LogBuilder,
     options::NodeOptions,
     reader::LogReader,

@@ -7,7 +7,7 @@ use crate::{
         files::{File, Files},
         record,
         recover::recover,
-        salvage::SalvagedLog,
+        salvage::{SalvagedLog, Splice},
         segment::{self, SPARE, SegmentStart},
     },
 };
@@ -78,7 +78,7 @@ fn open_behind_header(change: impl FnOnce(&mut Vec<u8>, usize, u32)) {
 fn read_log(files: &MemoryFiles) {
     let _refused = recover(files);
     let salvaged = SalvagedLog::read(files).expect("memory does not fail");
-    salvaged.entries_after(None).for_each(drop);
+    Splice::find(&[&salvaged], None).entries().for_each(drop);
 }
 
 /// Files in memory.

@@ -4,6 +4,10 @@
 //! at the next mark or segment. The lost records may have replaced earlier entries, so an entry is
 //! used only if it is known to continue the one before it.
 
+mod splice;
+
+pub use splice::Splice;
+
 use super::{
     files::{File, Files},
     marks::Op,
@@ -22,11 +26,16 @@ pub struct SalvagedLog {
     pub last: Option<LogId>,
     /// The last entry that is known to be committed.
     pub committed: Option<LogId>,
-    /// The entries by index, including purged ones that are still in the files.
-    entries: BTreeMap<u64, Located>,
+    /// The entries, sorted by index, including purged ones that are still in the files.
+    entries: Vec<Located>,
     /// Whether records were lost since `last` was set.
     is_after_loss: bool,
     has_purge: bool,
+    /// Lost records may have replaced the entries up to this index.
+    doubtful_upto: Option<u64>,
+    /// The index at which all entries were last purged. A recovery does that before it changes the
+    /// store without an entry, so the entries up to here don't lead to the later states.
+    emptied_at: Option<u64>,
 }
 
 /// An entry in the files.
@@ -70,36 +79,40 @@ impl SalvagedLog {
         Ok(log)
     }
 
-    /// The consecutive entries that continue a store whose last entry is `applied`.
-    pub fn entries_after(&self, applied: Option<LogId>) -> impl Iterator<Item = Entry> {
-        let mut last = applied;
-        std::iter::from_fn(move || {
-            let next = self.entries.get(&last.map_or(0, |id| id.index + 1))?;
-            let continues = match (last, next.follows) {
-                // After a purge, a recovery may have changed the store without an entry.
-                (None, _) => !self.has_purge,
-                (Some(last), Some(follows)) => last == follows,
-                // An applied entry is committed, so no lost record has replaced it.
-                (Some(last), None) if Some(last) == applied => next.id > last,
-                (Some(last), None) => next.id.leader_id == last.leader_id,
-            };
-            last = Some(next.id);
-            continues.then(|| next.read())?
-        })
-        .fuse()
+    /// The IDs of the intact entries, newest first.
+    pub fn ids(&self) -> impl Iterator<Item = LogId> {
+        self.entries.iter().rev().map(|it| it.id)
+    }
+
+    /// Reads an entry, if the log has it intact.
+    pub fn entry(&self, id: LogId) -> Option<Entry> {
+        self.get(id.index).filter(|it| it.id == id)?.read()
+    }
+
+    /// The entry at `index`, if this log knows it and knows that it is committed.
+    pub fn committed_at(&self, index: u64) -> Option<LogId> {
+        let by_successor = self.get(index.checked_add(1)?).and_then(|it| it.follows);
+        let id = by_successor.or(self.get(index).map(|it| it.id))?;
+        let hint = self.committed.filter(|it| it.index >= index)?;
+        (hint.leader_id == id.leader_id || self.doubtful_upto < Some(index)).then_some(id)
     }
 
     /// The entry `last`, and those that are known to precede it, newest first.
     pub fn entries_back_from(&self, last: Option<LogId>) -> impl Iterator<Item = Entry> {
-        let find = move |id: Option<LogId>| {
-            let found = self.entries.get(&id?.index);
-            found.filter(|it| Some(it.id) == id)
-        };
+        let find = move |id: Option<LogId>| self.get(id?.index).filter(|it| Some(it.id) == id);
         std::iter::successors(find(last), move |it| find(it.follows)).map_while(Located::read)
+    }
+
+    fn get(&self, index: u64) -> Option<&Located> {
+        let at = self.entries.binary_search_by_key(&index, |it| it.id.index);
+        at.ok().map(|at| &self.entries[at])
     }
 
     /// Reads the records of a segment. `end` is their end, if the next segment tells it.
     fn scan(&mut self, file: &Arc<dyn File>, header: &Header, end: Option<u64>) -> io::Result<()> {
+        if header.marks.last != self.last {
+            self.note_loss();
+        }
         self.set_last(header.marks.last);
         self.committed = self.committed.max(header.marks.committed);
         self.has_purge |= header.marks.purged.is_some();
@@ -109,6 +122,9 @@ impl SalvagedLog {
             let Some(raw) = window.record(offset, crc)? else {
                 self.is_after_loss = true;
                 at = resume(&mut window, offset, header.crc, end.is_some())?;
+                if at.is_some() || end.is_some() {
+                    self.note_loss();
+                }
                 continue;
             };
             let length = raw.len();
@@ -117,17 +133,15 @@ impl SalvagedLog {
                 Some(Op::Append(id)) => {
                     let (follows, file) = (self.last.filter(|_| !self.is_after_loss), file.clone());
                     self.set_last(Some(id));
-                    self.entries.insert(
-                        id.index,
-                        Located {
-                            id,
-                            follows,
-                            file,
-                            offset,
-                            length,
-                            crc,
-                        },
-                    );
+                    self.entries.pop_if(|it| it.id.index == id.index);
+                    self.entries.push(Located {
+                        id,
+                        follows,
+                        file,
+                        offset,
+                        length,
+                        crc,
+                    });
                 }
                 Some(Op::Truncate(after)) => self.truncate(after),
                 Some(Op::Purge(id)) => self.purge(id),
@@ -136,6 +150,11 @@ impl SalvagedLog {
             }
         }
         Ok(())
+    }
+
+    /// Records are lost, and further ones follow.
+    fn note_loss(&mut self) {
+        self.doubtful_upto = self.doubtful_upto.max(self.last.map(|it| it.index));
     }
 
     fn truncate(&mut self, after: Option<LogId>) {
@@ -147,18 +166,18 @@ impl SalvagedLog {
     /// A purge beyond the last entry belongs to an installed snapshot.
     fn purge(&mut self, upto: LogId) {
         self.has_purge = true;
-        if self.last.is_none_or(|last| last.index <= upto.index) {
+        if self.last == Some(upto) {
+            self.emptied_at = Some(upto.index);
+        } else if self.last.is_none_or(|last| last.index <= upto.index) {
+            self.note_loss();
             self.last = Some(upto);
         }
     }
 
     /// Drops the entries after `last`.
     fn set_last(&mut self, last: Option<LogId>) {
-        while let Some(newest) = self.entries.last_entry()
-            && last.is_none_or(|last| last.index < *newest.key())
-        {
-            newest.remove();
-        }
+        let is_kept = |it: &Located| last.is_some_and(|last| it.id.index <= last.index);
+        self.entries.truncate(self.entries.partition_point(is_kept));
         (self.last, self.is_after_loss) = (last, false);
     }
 }

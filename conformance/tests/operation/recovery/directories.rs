@@ -82,10 +82,10 @@ fn says(site: &Site, line: &str, text: &str) -> String {
 #[test]
 fn a_store_without_its_log_and_current_file_stays_in_its_history() {
     let site = site_with_old_data();
-    site.shell("cp -a data copy && rm -r copy/member/wal copy/member/state/CURRENT");
-    let printed = says(&site, "sternpost check copy", ">CURRENT");
-    let repair = printed.split('`').find(|it| it.ends_with(">CURRENT"));
-    site.shell(&format!("cd copy/member/state && {}", repair.unwrap()));
+    site.run("cp -a data copy && rm -r copy/member/wal copy/member/state/CURRENT");
+    let restore = "sternpost snapshot restore copy --data-dir restored";
+    says(&site, restore, "restored revision 4 from copy");
+    site.run("test ! -e copy/member/state/CURRENT");
     let printed = says(&site, "sternpost check copy data", "newest data is in data");
     assert!(printed.contains("readable up to revision 4"), "{printed}");
 }
@@ -99,9 +99,11 @@ fn the_files_of_two_clusters_are_kept_apart() {
     let mixture = "sternpost snapshot restore data --source-wal-dir volume0/member/wal";
     says(&site, mixture, "seems to be the log of another cluster");
     site.shell("mv data/member volume0/retired");
-    let choice = "sternpost check volume0/member --restore";
+    let choice = "sternpost snapshot restore volume0/member --raise-revision";
     says(&site, "sternpost check volume0 --restore", choice);
-    says(&site, choice, "snapshot restore volume0/member");
+    let both = site.shell("sternpost snapshot restore volume0/member volume0/retired");
+    assert!(both.code == 1 && both.errors.contains(choice), "{both:?}");
+    site.run(choice);
 }
 
 #[test]
@@ -188,21 +190,66 @@ fn check_sees_a_fork_that_changed_no_key() {
     }
 }
 
-#[test]
-fn check_continues_one_store_with_the_log_of_another_directory() {
+/// A member whose log lacks its first write, and has two writes that are not in `copy`.
+fn site_with_a_log_after_a_copy() -> Site {
     let mut site = Site::new(1);
     site.start_all();
     (0..2).for_each(|_| site.write(0));
+    site.etcdctl(0, "snapshot save snapshot.db");
+    let endpoint = site.hosts.endpoint(0);
+    site.run(&format!(
+        "sternpost backup save --url backups --endpoints {endpoint}"
+    ));
     site.hosts.stop(0);
     copy_dir(&site.hosts.volume(0), &site.hosts.path("copy"));
     site.start_all();
     (0..2).for_each(|_| site.write(0));
     site.hosts.kill(0);
     damage_entry(&site.hosts.volume(0), &site.written[0]);
-    site.shell("mv volume0 newer && rm -r newer/member/state");
-    let pair = "sternpost check copy --wal-dir newer/member/wal --restore";
-    let printed = says(&site, "sternpost check copy newer", pair);
-    assert!(!printed.contains("quorum is intact"), "{printed}");
-    site.follow(&site.shell(pair).errors);
+    site.run("mv volume0 newer && rm -r newer/member/state");
+    site
+}
+
+#[test]
+fn a_log_continues_another_store_a_snapshot_and_the_backups() {
+    let mut site = site_with_a_log_after_a_copy();
+    let restored = format!("restored revision {}", site.revision);
+    site.run("cp -a copy store && rm -r store/member/wal");
+    for base in ["store", "snapshot.db", "backups"] {
+        let line =
+            format!("sternpost snapshot restore {base} newer/member/wal --data-dir {base}.new");
+        says(&site, &line, &restored);
+    }
+    let printed = says(&site, "sternpost check copy newer", "with the log of newer");
+    site.follow(&printed);
     site.assert_keys(0);
+}
+
+/// The fork has the same terms and indexes as the log.
+#[test]
+fn a_log_continues_nothing_that_has_forked_from_it() {
+    let mut site = site_with_a_log_after_a_copy();
+    site.hosts.put_volume(0, &site.hosts.path("copy"));
+    site.revision -= 2;
+    site.start_all();
+    site.write_value(0, "forked");
+    site.etcdctl(0, "snapshot save fork.db");
+    site.hosts.stop(0);
+    site.run("cp -a volume0 store && rm -r store/member/wal");
+    let restored = format!("restored revision {}", site.revision);
+    for base in ["volume0", "store", "fork.db"] {
+        let line = format!("sternpost snapshot restore {base} newer --data-dir {base}.new");
+        let printed = says(&site, &line, &restored);
+        assert!(printed.contains("keep a copy of"), "{printed}");
+    }
+}
+
+#[test]
+fn a_restore_of_one_member_warns_that_the_others_may_run() {
+    let mut site = Site::new(3);
+    site.start_all();
+    site.write(0);
+    site.hosts.stop(0);
+    let restore = "sternpost snapshot restore volume0 --data-dir restored";
+    says(&site, restore, "would start a second cluster");
 }

@@ -13,12 +13,10 @@ use rand::{
     rngs::StdRng,
     seq::{IndexedRandom as _, SliceRandom as _},
 };
-use std::{fs, os::unix::fs::FileExt as _, time::Duration};
+use std::{fs, os::unix::fs::FileExt as _, path::Path, time::Duration};
 use sternpost_conformance::disk::wal::records;
 
 const ROUNDS: usize = 2;
-/// The log of these few writes has one segment.
-const SEGMENT: &str = "member/wal/0000000000000001.log";
 /// How long a client waits for a leader that has no quorum.
 const PATIENCE: Duration = Duration::from_millis(50);
 
@@ -308,7 +306,8 @@ impl Round<'_> {
             "{printed}"
         );
         let is_behind = !printed.contains(&format!("at revision {}.", self.site.revision));
-        if is_behind || self.deposed_at.is_some() || printed.contains("quorum is lost for good") {
+        let is_one_of_several = printed.contains("The data") && self.site.members.len() > 1;
+        if is_behind || self.deposed_at.is_some() || is_one_of_several {
             printed = self.site.shell(&format!("{line} --restore")).errors;
         }
         self.log(if printed.contains("snapshot restore") {
@@ -366,7 +365,8 @@ impl Round<'_> {
         );
         self.running.retain(|nth| *nth != old.host);
         if self.running.is_empty() {
-            return self.site.follow(&checked.errors);
+            self.site.follow(&checked.errors);
+            return;
         }
         self.site.hosts.put_volume(old.host, &old.path);
         let earlier = self.site.hosts.log(old.host).len();
@@ -392,14 +392,19 @@ pub fn damage_entry(dir: &str, key: &[u8]) {
     }
 }
 
+/// The log of these few writes has one segment.
+fn segment_path(dir: &str) -> String {
+    let is_separate = Path::new(dir).join("log").exists();
+    let log = if is_separate { "log" } else { "member/wal" };
+    format!("{dir}/{log}/0000000000000001.log")
+}
+
 fn segment(dir: &str) -> Vec<u8> {
-    fs::read(format!("{dir}/{SEGMENT}")).expect("there is a log")
+    fs::read(segment_path(dir)).expect("there is a log")
 }
 
 fn overwrite(dir: &str, offset: usize, bytes: &[u8]) {
-    let file = fs::File::options()
-        .write(true)
-        .open(format!("{dir}/{SEGMENT}"));
+    let file = fs::File::options().write(true).open(segment_path(dir));
     file.and_then(|it| it.write_all_at(bytes, offset as u64))
         .expect("the log is ours");
 }

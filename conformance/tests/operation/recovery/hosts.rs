@@ -69,13 +69,7 @@ impl Hosts {
 
     /// Starts a process. `flags` override the usual ones.
     pub fn launch(&mut self, nth: usize, flags: &[String]) {
-        let host = self.host(nth);
         let usual = [
-            format!("--name=m{nth}"),
-            format!("--data-dir={}", self.volume(nth)),
-            format!("--listen-client-urls=http://{host}:2379"),
-            format!("--listen-peer-urls=http://{host}:2380"),
-            format!("--listen-metrics-urls=http://{host}:2381"),
             format!("--sternpost-backup-url={}", self.path("backups")),
             "--sternpost-backup-archive-interval=200ms".to_owned(),
             "--sternpost-backup-schedule=@yearly".to_owned(),
@@ -86,8 +80,21 @@ impl Hosts {
             "--heartbeat-interval=400".to_owned(),
             "--election-timeout=2000".to_owned(),
         ];
-        let (flags, log) = ([&usual, flags].concat(), self.path(&format!("log{nth}")));
-        let process = Process::start(&binaries::sternpost(), &flags, &[], Path::new(&log));
+        self.launch_program(nth, &binaries::sternpost(), &[&usual, flags].concat());
+    }
+
+    /// Starts Sternpost or etcd with the name, the volume and the addresses of a host.
+    pub fn launch_program(&mut self, nth: usize, program: &Path, flags: &[String]) {
+        let host = self.host(nth);
+        let own = [
+            format!("--name=m{nth}"),
+            format!("--data-dir={}", self.volume(nth)),
+            format!("--listen-client-urls=http://{host}:2379"),
+            format!("--listen-peer-urls=http://{host}:2380"),
+            format!("--listen-metrics-urls=http://{host}:2381"),
+        ];
+        let (flags, log) = ([&own, flags].concat(), self.path(&format!("log{nth}")));
+        let process = Process::start(program, &flags, &[], Path::new(&log));
         self.processes.insert(nth, process);
     }
 

@@ -1,7 +1,8 @@
 //! Leads a cluster with automatic membership and backups through copied volumes, restores and
 //! recoveries. After each step it must have the expected keys, and so must the cache of a client
 //! that has watched throughout. A second series of seeds draws the `disasters`, after which an
-//! `operator` does only what `sternpost check` prints.
+//! `operator` does only what `sternpost check` prints. A third draws the `remains` of a cluster, and
+//! passes them all to one restore.
 
 mod cache;
 mod directories;
@@ -9,6 +10,7 @@ mod disasters;
 mod hosts;
 mod operator;
 mod page;
+mod remains;
 mod site;
 mod steps;
 mod world;
@@ -39,6 +41,11 @@ fn copies_restores_and_recoveries_keep_the_promise() {
 #[test]
 fn the_commands_of_check_bring_back_every_surviving_write() {
     each_seed(disasters::live);
+}
+
+#[test]
+fn one_restore_brings_back_every_write_that_the_remains_hold() {
+    seeds("1-2", "1-100").run_each(SEEDS_AT_ONCE, remains::live);
 }
 
 fn each_seed(live: fn(u64)) {

@@ -1,4 +1,4 @@
-//! An operator who runs `sternpost check`, and then does what it prints.
+//! An operator who does what `sternpost check` and `sternpost snapshot restore` print.
 
 use super::{hosts::poll, site::Site};
 use std::path::Path;
@@ -19,57 +19,78 @@ impl Site {
         command::run(Path::new("sh"), &["-c", &script])
     }
 
-    /// Follows the steps that `check` has printed. Of several histories, it takes the first.
-    pub fn follow(&mut self, printed: &str) {
+    /// Runs a command line that must succeed.
+    pub fn run(&self, line: &str) -> ToolOutput {
+        let output = self.shell(line);
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+        output
+    }
+
+    /// Runs a line of `etcdctl` through a member.
+    pub fn etcdctl(&self, nth: usize, line: &str) {
+        let endpoint = self.hosts.endpoint(nth);
+        self.run(&format!(
+            "etcdctl {line} --endpoints {endpoint} --dial-timeout 60s --command-timeout 60s"
+        ));
+    }
+
+    /// Follows printed steps, and returns the hosts that it has started. Of several histories, it
+    /// takes the first.
+    pub fn follow(&mut self, printed: &str) -> Vec<usize> {
         let (_, steps) = printed
             .split_once("\n\n")
             .unwrap_or_else(|| panic!("no steps in {printed}"));
-        let (mut restored, mut started) = (Vec::new(), Vec::new());
+        let is_restored = steps.starts_with("The restored member");
+        let mut started = Vec::new();
         for line in steps.lines() {
+            let line = self.for_new_hosts(line);
             match line.split(' ').collect::<Vec<_>>()[..] {
-                ["", "", "sternpost", "check", ..] => return self.follow(&self.shell(line).errors),
-                ["", "", "sternpost", ref words @ ..] => {
-                    let output = self.shell(line);
-                    assert_eq!(output.code, 0, "{printed}{}", output.errors);
-                    let value = |flag| {
-                        words
-                            .windows(2)
-                            .find(|it| it[0] == flag)
-                            .expect("it is set")[1]
-                    };
-                    restored.push((
-                        host_of(value("--name")),
-                        self.hosts.path(value("--data-dir")),
-                    ));
+                ["", "", "sternpost", "snapshot", "restore", ..] => {
+                    let printed = self.run(&line).errors;
+                    return self.follow(&printed);
                 }
+                ["", "", "etcdctl", ..] | ["Once", "the", "cluster", ..]
+                    if self.joins && is_restored => {}
                 ["", "", "etcdctl", ..] if self.joins => {}
-                ["", "", "etcdctl", ..] => self.change_members(line, started[0]),
+                ["", "", "etcdctl", ..] => self.change_members(&line, started[0]),
                 ["", "", "start", name, "on", ref place @ ..] => {
                     let nth = host_of(name);
                     match place {
                         ["an", "empty", "directory"] => self.hosts.wipe(nth),
-                        _ => self.hosts.put_volume(nth, place[0]),
+                        _ if self.hosts.path(place[0]) == self.hosts.volume(nth) => {}
+                        _ => self.hosts.put_volume(nth, &self.hosts.path(place[0])),
                     }
-                    self.start(nth, "existing");
                     started.push(nth);
+                    match is_restored {
+                        true => self.start_among(nth, "existing", &started),
+                        false => self.start(nth, "existing"),
+                    }
+                    // `member add` has printed the list, which holds only until the next addition.
+                    if is_restored && !self.joins {
+                        self.read(nth);
+                    }
                 }
                 ["Once", "the", "cluster", ..] => drop(self.read(started[0])),
                 _ => assert!(!line.starts_with(' '), "an unknown step: {line}"),
             }
         }
-        assert_eq!(
-            restored.len() + started.len(),
-            self.members.len(),
-            "{printed}"
-        );
-        for (nth, dir) in restored {
-            self.hosts.put_volume(nth, &dir);
-            self.start(nth, "new");
-        }
+        assert_eq!(started.len(), self.members.len(), "{printed}");
+        started
+    }
+
+    /// Puts new hosts in the place of the lost ones.
+    fn for_new_hosts(&self, line: &str) -> String {
+        self.lost
+            .iter()
+            .fold(line.to_owned(), |line, (&lost, &new)| {
+                let [from, to] = [lost, new].map(|nth| self.hosts.peer_urls(nth..nth + 1));
+                line.replace(&from, &to)
+                    .replace(&format!(" m{lost} "), &format!(" m{new} "))
+            })
     }
 
     /// An attempt that has timed out may have had its effect.
-    fn change_members(&self, line: &str, nth: usize) {
+    pub fn change_members(&self, line: &str, nth: usize) {
         poll(line, || {
             let output = self.shell(&format!("{line} --endpoints {}", self.hosts.endpoint(nth)));
             output.code == 0
@@ -81,5 +102,7 @@ impl Site {
 }
 
 fn host_of(name: &str) -> usize {
-    name[1..].parse().expect("members are named m0, m1 and m2")
+    name[1..]
+        .parse()
+        .expect("members are named m0, m1 and so on")
 }

@@ -3,40 +3,40 @@
 
 use super::site::Site;
 use std::fs;
-use sternpost_conformance::{binaries, command::ToolOutput};
+use sternpost_conformance::binaries;
 
 #[test]
 fn the_page_recovers_from_a_lost_majority() {
-    let mut site = stopped_site();
-    site.shell("rm -r volume1/* volume2/*");
-    let own = command(&site, "Without copying", "sternpost check DATA-DIR --write");
-    let table = run(&site, &own).answer;
-    for column in ["TIMELINE", "TERM", "APPLIED"] {
-        assert!(table.contains(column), "{table}");
+    for joins in [false, true] {
+        let mut site = stopped_site(joins);
+        site.run("rm -r volume1/* volume2/member/wal");
+        let compared = site.shell(&command(&site, "Compare first", "sternpost check"));
+        assert!(
+            compared.errors.contains("newest data is in volume0"),
+            "{compared:?}"
+        );
+        site.run(&command(&site, "A majority is lost", "sudo mv"));
+        let restore = command(
+            &site,
+            "A majority is lost",
+            "sudo sternpost snapshot restore",
+        );
+        let printed = site.run(&restore).errors;
+        site.follow(&printed);
+        assert_is_recovered(&mut site);
     }
-    let alone = command(
-        &site,
-        "Without copying",
-        "sternpost check DATA-DIR --backup",
-    );
-    let printed = run(&site, &alone).errors;
-    assert!(printed.contains("sternpost snapshot restore"), "{printed}");
-
-    let all = command(&site, "A majority is lost", "sternpost check /mnt");
-    site.follow(&run(&site, &all).errors);
-    assert_is_recovered(&mut site);
 }
 
 #[test]
 fn the_page_recovers_from_the_loss_of_all_data() {
-    let mut site = stopped_site();
+    let mut site = stopped_site(false);
     site.shell("rm -r volume*");
     let list = command(&site, "All data is lost", "sternpost backup list");
-    let listed = run(&site, &list);
+    let listed = site.run(&list);
     assert!(listed.errors.contains("restorable"), "{listed:?}");
 
     let first = command(&site, "All data is lost", "sternpost snapshot restore");
-    let printed = run(&site, &first).errors;
+    let printed = site.run(&first).errors;
     let flag = |name: &str| {
         let mut words = printed.split_whitespace().skip_while(|it| *it != name);
         format!("{name} {}", words.nth(1).expect(&printed))
@@ -54,20 +54,21 @@ fn the_page_recovers_from_the_loss_of_all_data() {
         let line = first.replace("--raise-revision", &same_state);
         let changes = own(0).into_iter().zip(own(nth));
         let line = changes.fold(line, |line, (from, to)| line.replace(&from, &to));
-        run(&site, &line);
+        site.run(&line);
     }
     site.start_all();
     assert_is_recovered(&mut site);
 }
 
 /// Three killed members with one key, and a backup of it.
-fn stopped_site() -> Site {
+fn stopped_site(joins: bool) -> Site {
     let mut site = Site::new(3);
+    site.joins = joins;
     site.start_all();
     site.write(0);
     let endpoint = site.hosts.endpoint(0);
     let save = format!("sternpost backup save --url backups --endpoints {endpoint}");
-    run(&site, &save);
+    site.run(&save);
     site.members.clone().for_each(|nth| site.hosts.kill(nth));
     site
 }
@@ -98,13 +99,6 @@ fn command(site: &Site, heading: &str, start: &str) -> String {
             .replace(&format!("10.0.0.{}", nth + 1), &site.hosts.host(nth));
     }
     line.replace("s3://backups/etcd", "backups")
-        .replace("URL", "backups")
+        .replace("sudo ", "")
         .replace("/var/lib/etcd", "volume0")
-        .replace("DATA-DIR", "volume0")
-}
-
-fn run(site: &Site, line: &str) -> ToolOutput {
-    let output = site.shell(line);
-    assert_eq!(output.code, 0, "{line}: {output:?}");
-    output
 }

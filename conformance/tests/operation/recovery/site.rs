@@ -3,8 +3,12 @@
 use super::cache::{self, REQUEST_LIMIT};
 use super::hosts::{Hosts, LIMIT};
 use bytes::Bytes;
-use std::{collections::BTreeSet, ops::Range, time::Duration};
-use sternpost_conformance::{client::Client, tls::credentials::Credentials, wait};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    time::Duration,
+};
+use sternpost_conformance::{binaries, client::Client, tls::credentials::Credentials, wait};
 use sternpost_proto::etcdserverpb as pb;
 use tokio::{runtime::Runtime, time::timeout};
 
@@ -13,7 +17,13 @@ pub struct Site {
     pub members: Range<usize>,
     /// Whether the members use `--sternpost-join` instead of `--initial-cluster`.
     pub joins: bool,
-    /// Further flags of all members.
+    /// The hosts that run etcd.
+    pub etcd: Vec<usize>,
+    /// Whether the members have `--wal-dir`, which is `log` in their volumes.
+    pub has_log_dirs: bool,
+    /// The hosts that are gone for good, each with the host that takes its place.
+    pub lost: BTreeMap<usize, usize>,
+    /// Further flags of all Sternpost members.
     pub flags: Vec<String>,
     /// The keys of the current history, in the order of their writes.
     pub written: Vec<Bytes>,
@@ -40,6 +50,9 @@ impl Site {
             hosts: Hosts::new(),
             members: 0..size,
             joins: false,
+            etcd: Vec::new(),
+            has_log_dirs: false,
+            lost: BTreeMap::new(),
             flags: flags.map(str::to_owned).into(),
             written: Vec::new(),
             revision: 0,
@@ -49,13 +62,14 @@ impl Site {
 
     /// Starts a member. `state` is its `--initial-cluster-state`.
     pub fn start(&mut self, nth: usize, state: &str) {
+        self.start_among(nth, state, &Vec::from_iter(self.members.clone()));
+    }
+
+    /// Like [`Self::start`], with these hosts in `--initial-cluster`.
+    pub fn start_among(&mut self, nth: usize, state: &str, hosts: &[usize]) {
         let url = |nth| self.hosts.peer_urls(nth..nth + 1);
-        let peers: Vec<_> = self
-            .members
-            .clone()
-            .map(|it| format!("m{it}={}", url(it)))
-            .collect();
-        let own = match self.joins {
+        let peers = Vec::from_iter(hosts.iter().map(|it| format!("m{it}={}", url(*it))));
+        let mut own = match self.joins {
             true => self.hosts.join(self.members.clone()),
             false => vec![
                 format!("--initial-cluster={}", peers.join(",")),
@@ -65,9 +79,14 @@ impl Site {
                     "--advertise-client-urls=http://{}",
                     self.hosts.endpoint(nth)
                 ),
-                "--sternpost-replace-lost-members=false".to_owned(),
             ],
         };
+        let log_dir = format!("--wal-dir={}/log", self.hosts.volume(nth));
+        own.extend(self.has_log_dirs.then_some(log_dir));
+        if self.etcd.contains(&nth) {
+            return self.hosts.launch_program(nth, &binaries::etcd(), &own);
+        }
+        own.push(format!("--sternpost-replace-lost-members={}", self.joins));
         self.hosts.launch(nth, &[own, self.flags.clone()].concat());
     }
 
@@ -117,6 +136,19 @@ impl Site {
     pub fn read(&self, nth: usize) -> BTreeSet<Bytes> {
         let read = wait::until_async("a member answers", LIMIT, || cache::list(self.client(nth)));
         self.runtime.block_on(read).0.into_keys().collect()
+    }
+
+    /// Waits until a member, which may be a learner, has applied the last write.
+    pub fn wait_applied(&self, nth: usize) {
+        let has_applied = async || {
+            let mut client = self.client(nth);
+            let status = client.maintenance.status(pb::StatusRequest::default());
+            let status = timeout(REQUEST_LIMIT, status).await.ok()?.ok()?;
+            (status.into_inner().header?.revision >= self.revision).then_some(())
+        };
+        wait::until("a member has the last write", LIMIT, || {
+            self.runtime.block_on(has_applied())
+        });
     }
 
     /// Asserts that a member has exactly the keys of the current history.

@@ -57,6 +57,11 @@ impl MomentFlags {
             .or(self.at_point.map(RestoreGoal::Point))
     }
 
+    /// The selected timeline.
+    pub fn timeline(&self) -> Option<u64> {
+        self.timeline.timeline
+    }
+
     /// Whether any of the flags is set.
     pub fn is_set(&self) -> bool {
         self.moment().is_some() || self.timeline.timeline.is_some()

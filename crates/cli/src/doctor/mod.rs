@@ -12,7 +12,8 @@ mod survey;
 mod switch;
 
 use crate::{
-    backup::runtime, check, failure::Failure, print, progress::waiting, remote::ClusterFlags,
+    backup::runtime, failure::Failure, print, progress::waiting, remote::ClusterFlags,
+    rescue::Directory,
 };
 use clap::Args;
 use diagnosis::Diagnosis;
@@ -20,6 +21,7 @@ use std::{
     io::{self, Write},
     path::{Path, PathBuf},
 };
+use sternpost_datadir::inventory::Inventory;
 use sternpost_inspect::doctor::{Check, disk_space};
 use sternpost_raft::OpenError;
 use sternpost_storage::layout::Marker;
@@ -120,16 +122,18 @@ impl Doctor {
     }
 
     fn stopped(&self, dir: &Path) -> anyhow::Result<Diagnosis> {
-        let stopped = check::Directory::read(dir, self.wal_dir.as_deref())?;
+        let found = Inventory::find(dir, self.wal_dir.as_deref())?;
+        found.check_ours(dir)?;
+        let (stopped, _) = Directory::read(dir, found, None)?;
         let name = dir.display().to_string();
         let mut findings = Vec::from_iter(
             disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.inventory.wal)),
         );
-        for (error, cause) in stopped.data().damage.iter().zip(stopped.damage()) {
+        for (error, cause) in stopped.faults().iter().zip(&stopped.damage) {
             if let OpenError::LogNotFound(_) = error {
-                anyhow::bail!(cause);
+                anyhow::bail!("{cause}");
             }
-            findings.push(Check::DamagedDirectory.at(&name, &cause));
+            findings.push(Check::DamagedDirectory.at(&name, cause));
         }
         if stopped.inventory.is_marked(Marker::OlderCopy) {
             findings.push(Check::OlderCopy.at(

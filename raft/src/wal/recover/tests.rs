@@ -4,7 +4,7 @@ use crate::{
     wal::{
         files::Directory,
         record::{self, MARK_LEN},
-        salvage::SalvagedLog,
+        salvage::{SalvagedLog, Splice},
         segment::{SPARE, SegmentStart},
     },
 };
@@ -64,8 +64,7 @@ impl TestLog {
 
     /// The entries that a salvage applies to a store.
     fn salvaged(&self, applied: Option<LogId>) -> Vec<LogId> {
-        let log = SalvagedLog::read(&self.files).unwrap();
-        log.entries_after(applied).map(|it| it.log_id).collect()
+        spliced(&[self], applied)
     }
 
     fn change(&mut self, op: Op) -> u64 {
@@ -254,4 +253,54 @@ fn the_entries_that_a_snapshot_has_replaced_precede_nothing() {
     log.change(Op::Purge(log_id(2, 1)));
     log.change(Op::Append(log_id(2, 2)));
     assert_eq!(back_from(&log, log_id(2, 2)), [log_id(2, 2)]);
+}
+
+/// The entries that lead from a store into the first log.
+fn spliced(logs: &[&TestLog], applied: Option<LogId>) -> Vec<LogId> {
+    let logs = Vec::from_iter(logs.iter().map(|it| SalvagedLog::read(&it.files).unwrap()));
+    let splice = Splice::find(&Vec::from_iter(&logs), applied);
+    splice.entries().map(|it| it.log_id).collect()
+}
+
+/// A log with one entry in each of these terms, of which the one at `damaged` is unreadable.
+fn log_of(terms: &[u64], damaged: Option<u64>) -> TestLog {
+    let mut log = TestLog::new();
+    let ids = (0..).zip(terms).map(|(index, term)| log_id(*term, index));
+    let offsets = Vec::from_iter(ids.map(|id| log.change(Op::Append(id))));
+    if let Some(index) = damaged {
+        log.damage(offsets[index as usize] + MARK_LEN as u64 + 8);
+    }
+    log.next_segment();
+    log
+}
+
+#[test]
+fn another_log_fills_a_gap_unless_its_leader_was_deposed() {
+    let newest = log_of(&[1, 1, 2, 2, 2], Some(2));
+    let (deposed, behind) = (log_of(&[1, 1, 1, 1], None), log_of(&[1, 1, 2], None));
+    let terms = |logs: &[&TestLog]| {
+        let ids = spliced(logs, Some(log_id(1, 0)));
+        Vec::from_iter(ids.iter().map(|it| it.leader_id.term))
+    };
+    assert_eq!(terms(&[&newest]), [1]);
+    assert_eq!(terms(&[&newest, &deposed]), [1]);
+    assert_eq!(terms(&[&newest, &deposed, &behind]), [1, 2, 2, 2]);
+}
+
+#[test]
+fn a_gap_before_an_election_is_filled_only_with_a_committed_entry() {
+    let newest = log_of(&[1, 1, 2], Some(1));
+    let mut other = log_of(&[1, 1], None);
+    assert_eq!(spliced(&[&newest, &other], None).len(), 1);
+    other.change(Op::Committed(Some(log_id(1, 1))));
+    assert_eq!(spliced(&[&newest, &other], None).len(), 3);
+}
+
+#[test]
+fn no_store_is_led_across_a_raised_revision() {
+    let mut log = log_of(&[1, 1, 2], None);
+    log.change(Op::Purge(log_id(2, 2)));
+    log.change(Op::Append(log_id(3, 3)));
+    assert_eq!(log.salvaged(Some(log_id(1, 1))), []);
+    assert_eq!(log.salvaged(Some(log_id(2, 2))), [log_id(3, 3)]);
 }

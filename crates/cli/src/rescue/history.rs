@@ -8,17 +8,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-    ops::{ControlFlow, RangeInclusive},
-    sync::Arc,
+    ops::RangeInclusive,
 };
 use sternpost_backup::lineage::Branch;
 use sternpost_raft::Fingerprint;
-use sternpost_storage::{ReadView, StatePoint};
+use sternpost_storage::StatePoint;
 
-/// The changes of this many revisions are compared between two directories.
+/// The changes of this many revisions are compared between two copies.
 const COMPARED_REVISIONS: i64 = 1000;
 
-/// The part of a history that a directory or the backups of one timeline hold.
+/// The part of a history that a directory, a snapshot or the backups of one timeline hold.
 #[derive(Clone, Default)]
 pub struct History {
     pub cluster_id: u64,
@@ -26,7 +25,7 @@ pub struct History {
     pub lineage: Vec<Branch>,
     /// The term of the last entry; `None` for backups, which have only committed entries.
     pub term: Option<u64>,
-    /// The newest state. Backups of format 1 know only its revision.
+    /// The newest state. etcd's snapshots and backups of format 1 know only its revision.
     pub last: StatePoint,
     /// The newest state that is known to be committed.
     pub committed: StatePoint,
@@ -34,14 +33,50 @@ pub struct History {
     pub points: Vec<StatePoint>,
     /// The last log entries of a directory, by index.
     pub entries: BTreeMap<u64, Fingerprint>,
-    /// The newest state of a directory.
-    pub view: Option<Arc<ReadView>>,
+    /// The compact revision.
+    pub compacted: i64,
+    /// Whether the cluster was founded or restored, and has never served.
+    pub is_unused: bool,
+    /// The changes in the [`History::compared_revisions`] of all copies; `None` for backups.
+    pub changes: Option<Changes>,
+}
+
+/// The revision and a hash of some rows of the MVCC history.
+#[derive(Clone, Default)]
+pub struct Changes(BTreeSet<(i64, u64)>);
+
+impl Changes {
+    /// Adds a row of etcd's bucket `key`, if it is in the range. Returns whether it is.
+    pub fn add(&mut self, revisions: &RangeInclusive<i64>, key: &[u8], value: &[u8]) -> bool {
+        let revision = key.first_chunk().copied().map(i64::from_be_bytes);
+        let Some(revision) = revision.filter(|it| revisions.contains(it)) else {
+            return false;
+        };
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((key, value));
+        self.0.insert((revision, hash));
+        true
+    }
 }
 
 impl History {
     /// The ID of the timeline.
     pub fn timeline(&self) -> u64 {
         self.lineage[0].timeline
+    }
+
+    /// Sets the cluster ID of a copy without a log. The ID is also the timeline of a cluster that
+    /// etcd has founded.
+    pub fn set_cluster(&mut self, id: u64) {
+        self.cluster_id = id;
+        for branch in self.lineage.iter_mut().filter(|it| it.timeline == 0) {
+            branch.timeline = id;
+        }
+    }
+
+    /// The revisions in which a comparison with this copy looks at the changes.
+    pub fn compared_revisions(&self) -> [RangeInclusive<i64>; 2] {
+        [self.committed, self.last]
+            .map(|it| (it.revision - COMPARED_REVISIONS).max(0)..=it.revision)
     }
 
     /// Whether a recovery from this copy keeps all writes that `other` may have acknowledged.
@@ -56,14 +91,13 @@ impl History {
                 && !self.has_other_changes(other, revision);
         }
         // A restored cluster serves no client before it has drawn its timeline.
-        let is_unused = other.view.as_ref().is_some_and(|it| it.is_new_cluster());
         let has_its_origin = match &other.lineage[..] {
             [own, parent, ..] => self
                 .branch_from(parent.timeline)
                 .is_some_and(|it| it.parent_revision >= own.parent_revision),
             _ => self.cluster_id == other.cluster_id,
         };
-        (is_unused && has_its_origin && self.last.revision >= revision)
+        (other.is_unused && has_its_origin && self.last.revision >= revision)
             || (revision <= 1 && self.last.revision > 1)
     }
 
@@ -79,14 +113,29 @@ impl History {
 
     /// Whether this copy has compacted all revisions of `other`, which can hide that they forked.
     pub fn has_compacted(&self, other: &Self) -> bool {
-        let compacted = self.view.as_ref().map_or(0, |it| it.compact_revision());
-        self.timeline() == other.timeline() && compacted > other.last.revision
+        self.timeline() == other.timeline() && self.compacted > other.last.revision
+    }
+
+    /// The number of writes at the end of the log of `other` that a later leader has replaced here.
+    pub fn replaced_writes_of(&self, other: &Self) -> usize {
+        let is_replaced = |(index, theirs): &(&u64, &Fingerprint)| {
+            let own = self.entries.get(index);
+            theirs.is_write && own.map_or(**index > self.last.index, |own| own != *theirs)
+        };
+        match self.timeline() == other.timeline() && self.last.index > 0 {
+            true => other.entries.iter().filter(is_replaced).count(),
+            false => 0,
+        }
     }
 
     fn continues(&self, other: &Self) -> bool {
         let (own, theirs) = (self.last, other.last);
         match (self.term, other.term) {
-            _ if own.index == 0 || theirs.index == 0 => own.revision >= theirs.revision,
+            _ if own.index == 0 || theirs.index == 0 => {
+                own.revision >= theirs.revision && !self.has_other_changes(other, theirs.revision)
+            }
+            _ if self.has_the_only_later_writes(other) => true,
+            _ if other.has_the_only_later_writes(self) => false,
             _ if !self.has_committed_of(other) => false,
             // Raft's rule for elections.
             (Some(_), Some(_)) => (self.term, own.index) >= (other.term, theirs.index),
@@ -95,6 +144,21 @@ impl History {
             (None, _) if other.contradicts(own) => own.index > other.committed.index,
             (None, _) => own.index >= theirs.index,
         }
+    }
+
+    /// Whether only this log has writes after the entries that both logs share. A later term then
+    /// counts for nothing: members that have lost writes can still elect a leader.
+    fn has_the_only_later_writes(&self, other: &Self) -> bool {
+        let theirs = other.entries.iter();
+        let common = theirs.skip_while(|(index, _)| !self.entries.contains_key(index));
+        let shared = common.take_while(|(index, it)| self.entries.get(index) == Some(it));
+        shared.last().is_some_and(|(shared, _)| {
+            let has_writes = |it: &Self| it.entries.range(shared + 1..).any(|it| it.1.is_write);
+            has_writes(self)
+                && !has_writes(other)
+                && self.last.revision >= other.last.revision
+                && !self.has_other_changes(other, other.last.revision)
+        })
     }
 
     /// Whether this copy had another state at the last entry of `other`, if that is committed.
@@ -118,13 +182,13 @@ impl History {
         })
     }
 
-    /// Whether `parent` has committed further commands after this history had left it.
+    /// Whether `parent` has committed further writes after this history had left it.
     fn lacks_commands_after(&self, branch: &Branch, parent: &Self) -> bool {
         let later = parent.entries.range(..=parent.committed.index).rev();
         branch.parent_index > 0
             && later
                 .take_while(|(index, _)| **index > branch.parent_index)
-                .any(|(index, it)| it.is_command && self.entries.get(index) != Some(it))
+                .any(|(index, it)| it.is_write && self.entries.get(index) != Some(it))
     }
 
     /// Where this history has left a timeline, if that is an ancestor.
@@ -138,47 +202,29 @@ impl History {
 
     /// Whether either copy has a change at or shortly before `revision` that the other never made.
     fn has_other_changes(&self, other: &Self, revision: i64) -> bool {
-        let (Some(own), Some(theirs)) = (&self.view, &other.view) else {
-            return false;
+        !self.has_changes_of(other, revision) || !other.has_changes_of(self, revision)
+    }
+
+    /// Whether this copy has the last changes up to `revision` that `part` has. The current versions
+    /// of keys remain even if `part` has compacted these revisions.
+    fn has_changes_of(&self, part: &Self, revision: i64) -> bool {
+        let (Some(Changes(whole)), Some(Changes(part))) = (&self.changes, &part.changes) else {
+            return true;
         };
-        !has_changes_of(own, theirs, revision) || !has_changes_of(theirs, own, revision)
+        let after = (revision - COMPARED_REVISIONS).max(self.compacted);
+        let rows = part.range((after + 1, 0)..);
+        rows.take_while(|it| it.0 <= revision)
+            .all(|it| whole.contains(it))
     }
 }
 
-/// Whether `whole` has the last changes up to `revision` that `part` has. The current versions of
-/// keys remain even if `part` has compacted these revisions.
-fn has_changes_of(whole: &Arc<ReadView>, part: &Arc<ReadView>, revision: i64) -> bool {
-    let after = (revision - COMPARED_REVISIONS)
-        .max(whole.compact_revision())
-        .max(0);
-    let [whole, part] = [whole, part].map(|view| changes(view, after + 1..=revision));
-    part.zip(whole)
-        .is_some_and(|(part, whole)| part.is_subset(&whole))
-}
-
-/// The hashes of the history's rows in a range of revisions; `None` if they can't be read.
-fn changes(view: &Arc<ReadView>, revisions: RangeInclusive<i64>) -> Option<BTreeSet<u64>> {
-    let (mut hashes, hasher) = (BTreeSet::new(), BuildHasherDefault::<DefaultHasher>::new());
-    let read = view
-        .history_rows_from(*revisions.start())
-        .step(&mut |key, value| {
-            let revision = key.first_chunk().copied().map(i64::from_be_bytes);
-            if !revision.is_some_and(|it| revisions.contains(&it)) {
-                return ControlFlow::Break(());
-            }
-            hashes.insert(hasher.hash_one((key, value)));
-            ControlFlow::Continue(())
-        });
-    read.ok().map(|_| hashes)
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use sternpost_backup::lineage;
 
     /// A log with one write per entry, in these terms.
-    fn log(terms: &[u32], committed: usize) -> History {
+    pub fn log(terms: &[u32], committed: usize) -> History {
         let point = |(index, term): (u32, &u32)| StatePoint {
             index: index.into(),
             revision: i64::from(index) + 1,
@@ -195,7 +241,7 @@ mod tests {
         }
     }
 
-    fn backups(terms: &[u32]) -> History {
+    pub fn backups(terms: &[u32]) -> History {
         History {
             term: None,
             points: Vec::new(),
@@ -204,11 +250,11 @@ mod tests {
     }
 
     /// A stopped member whose entries change no key: a term, and the ID of a command or 0.
-    fn stopped(entries: &[(u64, u32)], committed: u64) -> History {
+    pub fn stopped(entries: &[(u64, u32)], committed: u64) -> History {
         let fingerprint = |&(term, checksum): &(u64, u32)| Fingerprint {
             term,
             checksum,
-            is_command: checksum > 0,
+            is_write: checksum > 0,
         };
         let point = |index| StatePoint {
             index,
@@ -268,6 +314,32 @@ mod tests {
         ] {
             assert_eq!(newer.contains(&older), contains, "{case}");
             assert!(!older.contains(&newer), "{case}");
+        }
+    }
+
+    #[test]
+    fn an_election_without_writes_replaces_no_write() {
+        let elected = stopped(&[(1, 1), (2, 0), (3, 0)], 3);
+        for committed in [1, 2] {
+            let written = stopped(&[(1, 1), (1, 2)], committed);
+            assert!(written.contains(&elected) && !elected.contains(&written));
+        }
+    }
+
+    #[test]
+    fn a_snapshot_of_etcd_is_compared_by_its_changes() {
+        let with_rows = |mut history: History, values: &[&str]| {
+            let changes = history.changes.insert(Changes::default());
+            for (revision, value) in (2_i64..).zip(values) {
+                changes.add(&(0..=9), &revision.to_be_bytes(), value.as_bytes());
+            }
+            history
+        };
+        let member = with_rows(log(&[1, 1], 2), &["a", "b"]);
+        for (value, contains) in [("a", true), ("x", false)] {
+            let mut snapshot = with_rows(backups(&[1]), &[value]);
+            snapshot.last.index = 0;
+            assert_eq!(member.contains(&snapshot), contains, "{value}");
         }
     }
 

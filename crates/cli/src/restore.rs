@@ -1,0 +1,304 @@
+//! `snapshot restore`: builds the data directory of a new cluster's member.
+//!
+//! One snapshot file, or one backup location, is restored as it is. Anything else goes through the
+//! plan of [`crate::rescue`].
+
+use super::{
+    backup::{IdentityFlag, MomentFlags, Recovery},
+    bump::{Bump, BumpFlags},
+    failure::Failure,
+    log,
+    member::MemberFlags,
+    owner::restore_owner_of_member,
+    print,
+    progress::progress,
+    rescue::{
+        self, Arguments, Base, Candidate, Goal, Members, Outcome, Sources, members_in, steps,
+    },
+};
+use anyhow::{anyhow, bail};
+use clap::Args;
+use std::path::{Path, PathBuf};
+use sternpost_backup::{Name, is_encrypted};
+use sternpost_config::{Config, names, urls_of};
+use sternpost_datadir::{
+    bootstrap,
+    inventory::{Holding, Inventory},
+    snapshot::{self, Compactions, File},
+};
+use sternpost_storage::Importer;
+
+/// Restore a member from a snapshot, or from all that is left of a cluster
+///
+/// Of several sources, the newest data is restored, and stores, logs and backups are combined as far
+/// as they connect. No source is changed. Without --initial-cluster, the member serves alone. With
+/// it, restore every member from the same sources, each with its own --name, and start each with the
+/// flags that you restored it with.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd
+  {bin} snapshot restore /mnt/m1 /mnt/m2 s3://backups/etcd --raise-revision --name m1 --data-dir /var/lib/etcd
+  {bin} snapshot restore s3://backups/etcd --name m1 --data-dir /var/lib/etcd
+  {bin} snapshot restore /backups/etcd --at-time 2026-12-24T10:15:00Z --name m1 --data-dir /var/lib/etcd
+
+  {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd \\
+    --initial-advertise-peer-urls http://10.0.0.1:2380 \\
+    --initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380")]
+pub struct Restore {
+    /// Snapshot files, directories or URLs of backups, and data directories of stopped members,
+    /// which may be damaged or have run etcd
+    #[arg(value_name = "FILE|URL|DIR", required = true, value_hint = clap::ValueHint::AnyPath)]
+    sources: Vec<PathBuf>,
+    /// Raft log directory, if the stopped members used --wal-dir. Pass it once for each data
+    /// directory, in the same order
+    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
+    source_wal_dir: Vec<PathBuf>,
+    #[command(flatten)]
+    moment: MomentFlags,
+    #[command(flatten)]
+    identity: IdentityFlag,
+    #[command(flatten)]
+    member: MemberFlags,
+    /// Restore a file without a valid trailing SHA-256, such as a copy of a member's database
+    #[arg(long)]
+    skip_hash_check: bool,
+    #[command(flatten)]
+    bump: BumpFlags,
+    /// Accepted for compatibility with etcdutl and ignored: the data is not mapped into memory
+    #[arg(long = "initial-memory-map-size", value_name = "BYTES")]
+    _initial_memory_map_size: Option<String>,
+}
+
+/// The member to build.
+struct Target {
+    config: Config,
+    bump: Bump,
+}
+
+impl Restore {
+    /// Runs the command.
+    pub fn run(&self) -> Result<String, Failure> {
+        let bump = self.bump.bump()?;
+        let config = self.member.config().map_err(Failure::work)?;
+        bootstrap::check(&config).map_err(Failure::work)?;
+        log::start()?;
+        let target = Target { config, bump };
+        let archive = self.only_archive().map_err(Failure::work)?;
+        let restored = match (archive, archive.and_then(|it| self.location(it))) {
+            (_, Some(url)) => self.moment.open(url, &self.identity).and_then(|source| {
+                target.restore_backup(Recovery::open(&source, self.moment.moment())?, url)
+            }),
+            _ if self.moment.moment().is_some()
+                || self.moment.is_set() && self.sources.len() == 1 =>
+            {
+                return Err(Failure::Arguments(
+                    "--timeline, --at-point, --at-revision and --at-time need the directory or URL of backups, and the last three allow no other source".to_owned(),
+                ));
+            }
+            (Some(file), None) => target.restore_file(file, self.skip_hash_check),
+            (None, None) => target.restore_newest(&self.read_sources()?),
+        };
+        restored.map_err(Failure::work)?;
+        Ok(String::new())
+    }
+
+    /// The only argument, unless that is, or is meant to be, the directory of a member.
+    fn only_archive(&self) -> anyhow::Result<Option<&Path>> {
+        let ([only], []) = (&self.sources[..], &self.source_wal_dir[..]) else {
+            return Ok(None);
+        };
+        let is_data_dir = only.is_dir() && Inventory::find(only, None)?.holding != Holding::Nothing;
+        Ok((!is_data_dir).then_some(only))
+    }
+
+    /// The argument, unless it is a plain snapshot file. A full backup in a directory is one too,
+    /// unless it is encrypted or the flags need the archive after it.
+    fn location<'a>(&self, path: &'a Path) -> Option<&'a str> {
+        let name = path.file_name().and_then(|it| it.to_str());
+        let is_backup = name.is_some_and(|it| it.parse::<Name>().is_ok())
+            && (self.moment.is_set() || is_encrypted(path).unwrap_or(false));
+        let text = path.to_str()?;
+        (is_backup || text.contains("://") || path.is_dir()).then_some(text)
+    }
+
+    fn read_sources(&self) -> Result<Sources, Failure> {
+        Sources::read(&Arguments {
+            paths: &self.sources,
+            wal_dirs: &self.source_wal_dir,
+            wal_flag: "--source-wal-dir",
+            backup_url: None,
+            timeline: self.moment.timeline(),
+            identity: &self.identity,
+            reads_retired: self.sources.len() > 1,
+            checks_hash: !self.skip_hash_check,
+            damage_label: "warning",
+        })
+    }
+}
+
+impl Target {
+    /// Restores the newest state that the sources yield.
+    fn restore_newest(&self, sources: &Sources) -> anyhow::Result<()> {
+        for directory in &sources.directories {
+            directory.check_log_is_related()?;
+        }
+        let plan = sources.plan(Goal::Restore);
+        let newest = match plan.outcome {
+            Outcome::Restore(newest) => newest,
+            Outcome::Choose => {
+                eprintln!("\n{}", steps::choice(sources, &plan));
+                bail!("the sources have several histories: run one of the commands above");
+            }
+            Outcome::NoData | Outcome::Start(_) => bail!(
+                "the sources have no readable state: add the other members' directories, and the backups"
+            ),
+        };
+        eprintln!("using {}", steps::describe(sources, newest));
+        for older in sources
+            .candidates
+            .iter()
+            .filter(|it| !is_part_of(it, newest))
+        {
+            let (name, revision) = (&older.name, older.history.last.revision);
+            eprintln!("leaving out {name}, at revision {revision}, which is no newer");
+        }
+        let mut members = Members::new();
+        let revision = self.restore(sources.known_revision, |store, scratch| {
+            let compactions;
+            (compactions, members) = rescue::fill(sources, newest, store, scratch)?;
+            Ok(compactions)
+        })?;
+        let into = &self.config.data_dir;
+        let owned = restore_owner_of_member(into, &self.config.wal_dir);
+        owned.map_err(|error| {
+            anyhow!(
+                "can't give the data to the owner of {}: {error}",
+                into.display()
+            )
+        })?;
+        eprintln!(
+            "restored revision {revision} from {} into {}",
+            newest.name,
+            into.display()
+        );
+        steps::warn(&plan);
+        // The last full backup may be from before the cluster grew.
+        let listing = sources
+            .candidates
+            .iter()
+            .filter(|it| it.members.len() > members.len());
+        let listing = listing.filter(|_| matches!(newest.base, Base::Backups(_)));
+        if let Some(listing) = listing.max_by_key(|it| it.history.last.revision) {
+            members.clone_from(&listing.members);
+        }
+        let stopped = sources.directories.iter().map(|it| it.identity().member_id);
+        self.print_steps(&members, &Vec::from_iter(stopped.filter(|id| *id != 0)));
+        Ok(())
+    }
+
+    /// Restores a full backup, then applies the changes archived after it, up to the target point in
+    /// time.
+    fn restore_backup(&self, mut recovery: Recovery<'_>, url: &str) -> anyhow::Result<()> {
+        self.restore(recovery.highest_revision(), |store, _| {
+            recovery.restore(store)
+        })?;
+        eprintln!("{}", recovery.summary());
+        let revision = recovery.reached.revision;
+        let into = self.config.data_dir.display();
+        eprintln!("restored revision {revision} from {url} into {into}");
+        self.print_steps_for(&recovery.base.file);
+        Ok(())
+    }
+
+    fn restore_file(&self, path: &Path, skip_check: bool) -> anyhow::Result<()> {
+        let (from, into) = (path.display(), self.config.data_dir.display());
+        let file = File::open(path)?;
+        tracing::info!(path = %from, "data-dir" = %into, "restoring snapshot");
+        if !skip_check {
+            eprintln!("checking {from}: {}", print::length(file.bytes()));
+            file.check()?;
+        }
+        self.restore(0, |store, _| import(&file, store))?;
+        tracing::info!(path = %from, "data-dir" = %into, "restored snapshot");
+        eprintln!("restored {from} into {into}");
+        self.print_steps_for(&file);
+        Ok(())
+    }
+
+    /// Creates the member's data directory, and returns the revision of the data. `fill` writes the
+    /// data into the store, and gets a directory for temporary files. `known` is the highest revision
+    /// in the sources.
+    fn restore(
+        &self,
+        known: i64,
+        fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<Compactions>,
+    ) -> anyhow::Result<i64> {
+        let (mut advice, mut revision) = (None, 0);
+        bootstrap::restore(&self.config, |store, scratch| {
+            let Compactions {
+                finished,
+                mut scheduled,
+            } = fill(store, scratch)?;
+            revision = store.revision();
+            let amount = self.bump.amount(revision, known.max(scheduled));
+            advice = self.bump.advice(revision, known, amount);
+            if amount > 0 {
+                scheduled = store.bump(amount)?;
+            }
+            Ok((finished, scheduled))
+        })?;
+        for name in names(&self.config.initial_cluster) {
+            let urls = urls_of(&self.config.initial_cluster, name);
+            let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
+            tracing::info!("added-peer-name" = name, "added-peer-peer-urls" = ?urls, "added member");
+        }
+        match advice {
+            Some(_) if self.bump == Bump::Unused && self.is_alone() => {
+                eprintln!("raised the revision")
+            }
+            Some(advice) => eprintln!("{advice}"),
+            None => {}
+        }
+        Ok(revision)
+    }
+
+    fn is_alone(&self) -> bool {
+        names(&self.config.initial_cluster).len() == 1
+    }
+
+    /// Prints the next steps if one member has taken the place of the several in a snapshot.
+    fn print_steps_for(&self, file: &File) {
+        let members = members_in(file);
+        if members.len() > 1 {
+            self.print_steps(&members, &[]);
+        }
+    }
+
+    fn print_steps(&self, members: &Members, stopped: &[u64]) {
+        if self.is_alone() {
+            steps::warn_of_voters(members, stopped);
+            eprint!("\n{}", steps::growth(&self.config, members));
+        }
+    }
+}
+
+/// Whether a candidate is the newest one, or the state of a directory that this one uses.
+fn is_part_of(candidate: &Candidate, newest: &Candidate) -> bool {
+    let store = match newest.base {
+        Base::Store(nth) => Some(nth),
+        _ => None,
+    };
+    let mut used = newest.logs.iter().copied().chain(store);
+    std::ptr::eq(candidate, newest) || used.any(|nth| candidate.is_own_of(nth))
+}
+
+fn import(file: &File, store: &mut Importer) -> anyhow::Result<Compactions> {
+    let mut progress = progress("restoring", file.bytes());
+    snapshot::import(file, store, &mut |bytes| progress.add(bytes as u64))?;
+    // Without an origin, the file has been through etcd, where its rules were not in force.
+    if rescue::import_origin(file, store)? {
+        snapshot::import_limits(file, store)?;
+    }
+    Compactions::of(file)
+}

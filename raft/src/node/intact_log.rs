@@ -1,0 +1,186 @@
+//! Continues a store with the logs of other stopped members.
+//!
+//! Terms and indexes say where a log fits. They repeat in a second cluster with the same flags and
+//! after a revert, so [`IntactLog::kinship`] and [`IntactLog::may_have_led_to`] compare the content.
+
+use super::inspect::{NewestState, command_of, replay};
+use crate::{
+    types::{LogId, log_id},
+    wal::salvage::{SalvagedLog, Splice},
+};
+use prost::Message as _;
+use std::{ops::ControlFlow, sync::Arc};
+use sternpost_proto::{
+    etcdserverpb::{PutRequest, TxnRequest, request_op::Request},
+    internal::{Command, command::Verb},
+    mvccpb::KeyValue,
+};
+use sternpost_storage::{Fault, LogMark, ReadView, StorageOptions, offline::Replay};
+
+/// A store's last put is searched in this many revisions.
+const SEARCHED_REVISIONS: i64 = 1000;
+
+/// The intact entries of a stopped member's log.
+pub struct IntactLog(pub(super) SalvagedLog);
+
+/// What the entries with equal terms and indexes say about two logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kinship {
+    /// They have the same commands.
+    Same,
+    /// They have different commands, so they belong to different histories.
+    Forked,
+    /// There are no such entries.
+    Unknown,
+}
+
+/// How far some logs continue a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The last entry.
+    pub end: LogMark,
+    /// The positions of the first log, and of the others that contribute entries.
+    pub logs: Vec<usize>,
+}
+
+impl IntactLog {
+    /// How far the first log continues a store that ends with `applied`, if the others fill its
+    /// gaps. Reads no entry.
+    pub fn route(logs: &[&Self], applied: Option<LogMark>) -> Option<Route> {
+        let salvaged = Vec::from_iter(logs.iter().map(|it| &it.0));
+        let splice = Splice::find(&salvaged, applied.map(|it| log_id(it.term, it.index)));
+        let is_used = |nth: &usize| *nth == 0 || splice.uses(*nth);
+        Some(Route {
+            end: mark(splice.end()?),
+            logs: (0..logs.len()).filter(is_used).collect(),
+        })
+    }
+
+    /// Applies the entries of that route to a store, or to an empty one, in memory.
+    pub fn replay(
+        logs: &[&Self],
+        store: Option<&StorageOptions>,
+    ) -> Result<Option<NewestState>, Fault> {
+        replay(store, &Vec::from_iter(logs.iter().map(|it| &it.0)), 0)
+    }
+
+    /// The entry at `index`, if this log knows it and knows that it is committed.
+    pub fn committed_at(&self, index: u64) -> Option<LogMark> {
+        self.0.committed_at(index).map(mark)
+    }
+
+    /// Compares the entries up to `index_max`. Each command has a random ID, and two histories
+    /// never meet again, so the newest pair of commands decides.
+    pub fn kinship(&self, other: &Self, index_max: u64) -> Kinship {
+        let proposal = |log: &Self, id| {
+            let command = command_of(&log.0.entry(id)?)?;
+            Some(command.header.as_ref()?.id).filter(|id| *id != 0)
+        };
+        let mut ids = self.0.ids().filter(|it| it.index <= index_max);
+        match ids.find_map(|id| Some(proposal(other, id)? == proposal(self, id)?)) {
+            Some(true) => Kinship::Same,
+            Some(false) => Kinship::Forked,
+            None => Kinship::Unknown,
+        }
+    }
+
+    /// Whether this log's last put up to the end of a store is the store's last put, or the log has
+    /// none to compare. A put that was rejected makes the answer a false no.
+    pub fn may_have_led_to(&self, store: &StorageOptions) -> Result<bool, Fault> {
+        let view = Replay::open(Some(store))?.finish();
+        let applied = view.applied().map(|it| log_id(it.term, it.index));
+        let entries = self.0.entries_back_from(applied);
+        let commands = entries.filter_map(|it| command_of(&it));
+        Ok(last_put(&view)?.is_none_or(|row| ends_with(commands, &row)))
+    }
+}
+
+fn mark(id: LogId) -> LogMark {
+    LogMark {
+        term: id.leader_id.term,
+        index: id.index,
+    }
+}
+
+fn last_put(view: &Arc<ReadView>) -> Result<Option<KeyValue>, Fault> {
+    let (from, mut last) = ((view.revision() - SEARCHED_REVISIONS).max(0), None);
+    view.history_rows_from(from).step(&mut |_, value| {
+        // A deletion has no version.
+        let row = KeyValue::decode(value).ok().filter(|it| it.version > 0);
+        last = row.or(last.take());
+        ControlFlow::Continue(())
+    })?;
+    Ok(last)
+}
+
+/// Whether the last put of these commands may have written `row`.
+fn ends_with(newest_first: impl Iterator<Item = Arc<Command>>, row: &KeyValue) -> bool {
+    let mut has_other_puts = false;
+    for command in newest_first {
+        match &command.verb {
+            Some(Verb::Put(put)) => return writes(put, row),
+            Some(Verb::Txn(txn)) if has_put(txn, &|put| writes(put, row)) => return true,
+            // Its comparison may have failed.
+            Some(Verb::Txn(txn)) => has_other_puts |= has_put(txn, &|_| true),
+            // It may have removed the rows of later puts than `row`.
+            Some(Verb::Compaction(_)) => return true,
+            _ => {}
+        }
+    }
+    !has_other_puts
+}
+
+fn writes(put: &PutRequest, row: &KeyValue) -> bool {
+    put.key == row.key && (put.ignore_value || put.value == row.value)
+}
+
+fn has_put(txn: &TxnRequest, is_wanted: &dyn Fn(&PutRequest) -> bool) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    operations.any(|it| match &it.request {
+        Some(Request::RequestPut(put)) => is_wanted(put),
+        Some(Request::RequestTxn(nested)) => has_put(nested, is_wanted),
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sternpost_proto::etcdserverpb::{CompactionRequest, RequestOp};
+
+    #[test]
+    fn a_log_must_end_with_the_last_put_of_the_store() {
+        let request = |key: &'static str| PutRequest {
+            key: key.into(),
+            ..PutRequest::default()
+        };
+        let put = |key| Verb::Put(request(key));
+        let txn = |key| {
+            Verb::Txn(TxnRequest {
+                success: vec![RequestOp {
+                    request: Some(Request::RequestPut(request(key))),
+                }],
+                ..TxnRequest::default()
+            })
+        };
+        let compaction = Verb::Compaction(CompactionRequest::default());
+        let row = KeyValue {
+            key: "own".into(),
+            ..KeyValue::default()
+        };
+        for (case, newest_first, expected) in [
+            ("the same put", vec![put("own"), put("other")], true),
+            ("a later put", vec![put("other"), put("own")], false),
+            ("a failed comparison", vec![txn("other"), txn("own")], true),
+            ("other transactions", vec![txn("other")], false),
+            ("a compaction", vec![compaction, put("other")], true),
+            ("a purged log", vec![], true),
+        ] {
+            let commands = newest_first.into_iter().map(|verb| Command {
+                verb: Some(verb),
+                ..Command::default()
+            });
+            assert_eq!(ends_with(commands.map(Arc::new), &row), expected, "{case}");
+        }
+    }
+}
