@@ -46,6 +46,10 @@ const SKIPPED_ROWS_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// entries are being applied, it checks on every wake-up.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
+/// An applied entry stays in the log's cache for one to two such periods. A follower that lags more
+/// gets it from the files.
+const LOG_CACHE_PERIOD: Duration = Duration::from_secs(5);
+
 /// The time between flushes while the log is at its limit.
 const LOG_LIMIT_FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -109,6 +113,7 @@ impl Housekeeper {
             ),
             flush_retry: None,
             flushed_at: None,
+            cache_period: None,
             flush_wanted: false,
             is_compaction_large: false,
             removed_up_to: -1,
@@ -127,6 +132,8 @@ pub(crate) struct HousekeeperLoop {
     flush_retry: Option<Instant>,
     /// When the last flush began.
     flushed_at: Option<Instant>,
+    /// When the current `LOG_CACHE_PERIOD` began, and the first index that was not applied then.
+    cache_period: Option<(Instant, u64)>,
     /// Whether a large compaction is about to begin or has ended; see `LARGE_COMPACTION_ROWS`.
     flush_wanted: bool,
     is_compaction_large: bool,
@@ -157,6 +164,7 @@ impl HousekeeperLoop {
             self.measure_volume()?;
             self.reclaim(is_space_wanted)?;
             self.clean_up();
+            self.trim_log_cache();
             self.pause();
         }
         self.reclaims.stop(&self.housekeeper.flusher);
@@ -189,6 +197,16 @@ impl HousekeeperLoop {
             self.reclaims.has_dead_rows = true;
             self.volume.set_unreclaimed(None);
         }
+    }
+
+    fn trim_log_cache(&mut self) {
+        match self.cache_period {
+            Some((began, _)) if began.elapsed() < LOG_CACHE_PERIOD => return,
+            Some((_, index)) => self.housekeeper.purger.log.evict_before(index),
+            None => {}
+        }
+        let applied = self.housekeeper.positions.applied.lock().mark;
+        self.cache_period = Some((Instant::now(), applied.map_or(0, |mark| mark.index + 1)));
     }
 
     /// Sleeps until a wake-up, or until the next step or check is due.

@@ -353,6 +353,16 @@ impl Wal {
         inner.resize_cache();
     }
 
+    /// Drops the entries before `index` from the cache. They can still be read from the files.
+    pub fn evict_before(&self, index: u64) {
+        self.shared.inner.lock().tail.evict_before(index);
+    }
+
+    /// The size of the cached entries.
+    pub fn cache_bytes(&self) -> usize {
+        self.shared.inner.lock().tail.cache_bytes()
+    }
+
     /// Sets whether another member is the leader. If so, small appends are written inline by their
     /// caller, as long as the disk is fast.
     pub fn set_follows(&self, follows: bool) {

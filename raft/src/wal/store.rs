@@ -179,6 +179,16 @@ impl LogStore {
         self.wal.limit_cache(bytes);
     }
 
+    /// Drops the entries before `index` from the cache.
+    pub(crate) fn evict_before(&self, index: u64) {
+        self.wal.evict_before(index);
+    }
+
+    /// The size of the cached entries.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.wal.cache_bytes()
+    }
+
     /// Sets whether another member is the leader. This only affects which thread writes small
     /// appends.
     pub fn set_follows(&self, follows: bool) {

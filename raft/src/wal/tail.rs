@@ -146,6 +146,21 @@ impl Tail {
         }
     }
 
+    /// Evicts the durable entries before `index`, however much room the cache has.
+    pub fn evict_before(&mut self, index: u64) {
+        let end = index.min(self.durable_end);
+        let is_due = |it: &mut Cached| it.entry.log_id.index < end && !is_awaited(&it.entry);
+        while let Some(front) = self.cache.pop_front_if(is_due) {
+            self.cache_bytes -= front.bytes;
+        }
+        self.cache.shrink_to(4 * self.cache.len());
+    }
+
+    /// The encoded size of the entries in memory.
+    pub fn cache_bytes(&self) -> usize {
+        self.cache_bytes
+    }
+
     /// Called when the records up to sequence number `record` are durable. Returns the index after
     /// the last durable entry.
     pub fn synced(&mut self, record: u64) -> u64 {
@@ -270,6 +285,17 @@ mod tests {
         tail.apply(&Op::Purge(log_id(3, 70))).unwrap();
         assert_eq!((tail.cache_start(), tail.durable_end()), (71, 71));
         assert_eq!(tail.synced(tail.queued()), 71);
+    }
+
+    #[test]
+    fn only_durable_entries_are_evicted_early() {
+        let mut tail = tail(3);
+        tail.synced(2);
+        for (before, first) in [(1, 1), (3, 2)] {
+            tail.evict_before(before);
+            assert_eq!(tail.cache_start(), first);
+            assert_eq!(tail.cache_bytes(), 30 * (3 - first as usize));
+        }
     }
 
     #[test]
