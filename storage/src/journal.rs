@@ -306,6 +306,7 @@ mod tests {
                 revision: point(index).revision,
                 response: Ok(Response::Empty),
                 events: None,
+                omitted_events: 0,
                 changes: changes.to_vec(),
             };
             journal.record(&applied, point(index).digest, &cluster);

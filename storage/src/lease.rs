@@ -10,6 +10,7 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
+use std::ops::ControlFlow;
 use sternpost_proto::internal::LeaseRecord;
 
 /// A lease, in the form in which every member stores it.
@@ -62,10 +63,23 @@ pub(crate) fn each_key<E: From<Fault>>(
     id: LeaseId,
     visit: &mut dyn FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
-    let prefix = meta::lease_keys(id);
-    let mut scan = read.scan(Family::Meta, &prefix, prefix_end(&prefix).as_deref())?;
-    while let Some((key, _)) = scan.item() {
-        visit(&key[prefix.len()..])?;
+    each_key_from(read, id, &[], &mut |key| {
+        visit(key).map(ControlFlow::Continue)
+    })
+}
+
+/// Like [`each_key`], but starts at the key `from`, and also stops at `Break`.
+pub(crate) fn each_key_from<E: From<Fault>>(
+    read: &dyn Read,
+    id: LeaseId,
+    from: &[u8],
+    visit: &mut impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
+) -> Result<(), E> {
+    let (prefix, first) = (meta::lease_keys(id), meta::lease_key(id, from));
+    let mut scan = read.scan(Family::Meta, &first, prefix_end(&prefix).as_deref())?;
+    while let Some((key, _)) = scan.item()
+        && visit(&key[prefix.len()..])?.is_continue()
+    {
         scan.advance()?;
     }
     Ok(())

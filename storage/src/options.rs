@@ -65,7 +65,7 @@ impl StorageOptions {
         Self {
             path: path.into(),
             block_cache_bytes: cache_bytes,
-            write_buffer_bytes: cache_bytes / 6,
+            write_buffer_bytes: write_buffer_bytes(cache_bytes),
             value_cache_bytes: cache_bytes / 3,
             compression: None,
             open_files_max: 1000,
@@ -74,4 +74,9 @@ impl StorageOptions {
             pace: Arc::default(),
         }
     }
+}
+
+/// The memtable size that suits a block cache of this size.
+pub(crate) fn write_buffer_bytes(cache_bytes: usize) -> usize {
+    cache_bytes / 6
 }

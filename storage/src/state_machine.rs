@@ -112,6 +112,12 @@ impl StateMachine {
         Ok(machine)
     }
 
+    /// Sets the memory from which deletions are spilled to files.
+    #[cfg(test)]
+    pub(crate) fn spill_at(&mut self, bytes: usize) {
+        self.writer.spill_bytes = bytes;
+    }
+
     /// Returns a handle for readers, which is cheap to clone.
     pub fn read_handle(&self) -> ReadHandle {
         ReadHandle::new(self.shared.clone())
@@ -240,7 +246,10 @@ impl StateMachine {
                 let Writer { state, cluster, .. } = &self.writer;
                 self.shared.journal.record(applied, state.digest, cluster);
             }
-            if self.writer.overlay.changes().bytes() >= BATCH_BYTES_MAX {
+            if self.writer.has_spilled() {
+                self.write_out()?;
+                self.shared.measure();
+            } else if self.writer.overlay.changes().bytes() >= BATCH_BYTES_MAX {
                 self.write_out()?;
             }
         }

@@ -66,10 +66,7 @@ impl Operations {
             (Verb::DeleteRange(_), Ok(Response::DeleteRange(_))) => self.deletes += 1,
             (Verb::Txn(txn), Ok(Response::Txn(answer))) => self.add_txn(txn, answer),
             // Each key of a revoked lease counts as a delete.
-            (Verb::LeaseRevoke(_), Ok(_)) => {
-                let events = outcome.events.as_ref();
-                self.deletes += events.map_or(0, |revision| revision.events.len()) as u64;
-            }
+            (Verb::LeaseRevoke(_), Ok(_)) => self.deletes += outcome.event_count() as u64,
             _ => {}
         }
         self.txns += u64::from(self.all() > before + 1);

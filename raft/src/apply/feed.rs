@@ -76,7 +76,7 @@ type LoginListener = Box<dyn Fn(u64, &Login) + Send + Sync>;
 
 struct Ring {
     /// The newest chunks; the last one has the sequence `next - 1`.
-    chunks: VecDeque<(Arc<Published>, usize)>,
+    chunks: VecDeque<Chunk>,
     bytes: usize,
     /// How many bytes of keys and values a slow reader may lag behind.
     bytes_max: usize,
@@ -93,6 +93,13 @@ struct Ring {
     is_closed: bool,
 }
 
+struct Chunk {
+    published: Arc<Published>,
+    bytes: usize,
+    /// Whether the events were too many for memory. Readers then get [`FeedItem::Lagged`].
+    omits_events: bool,
+}
+
 /// Handles a chunk on behalf of a reader, or returns false.
 type Pass = Box<dyn Fn(&Published) -> bool + Send>;
 
@@ -105,8 +112,8 @@ impl Ring {
     fn trim(&mut self) {
         let wanted = self.readers.values().copied().min().unwrap_or(self.next);
         while !self.chunks.is_empty() && (self.first() < wanted || self.exceeds_limits()) {
-            if let Some((_, bytes)) = self.chunks.pop_front() {
-                self.bytes -= bytes;
+            if let Some(chunk) = self.chunks.pop_front() {
+                self.bytes -= chunk.bytes;
             }
         }
     }
@@ -117,9 +124,11 @@ impl Ring {
     }
 
     /// Moves the waiting readers past `chunk` if they don't need it. Returns the others.
-    fn wakeups_for(&mut self, chunk: &Published) -> Wakeups {
+    fn wakeups_for(&mut self, chunk: &Chunk) -> Wakeups {
+        let (may_pass, chunk) = (!chunk.omits_events, &*chunk.published);
         let needs = |id: &u64, _: &mut _| {
-            let passes = self.readers.get(id) == Some(&chunk.sequence)
+            let passes = may_pass
+                && self.readers.get(id) == Some(&chunk.sequence)
                 && self.passes.get(id).is_some_and(|pass| pass(chunk));
             if passes {
                 self.readers.insert(*id, chunk.sequence + 1);
@@ -136,8 +145,12 @@ impl Ring {
         let (item, taken) = if wanted < first {
             (FeedItem::Lagged(self.view.clone()), self.next)
         } else {
-            let (chunk, _) = self.chunks.get((wanted - first) as usize)?;
-            (FeedItem::Next(chunk.clone()), wanted + 1)
+            let chunk = self.chunks.get((wanted - first) as usize)?;
+            let item = match chunk.omits_events {
+                true => FeedItem::Lagged(chunk.published.view.clone()),
+                false => FeedItem::Next(chunk.published.clone()),
+            };
+            (item, wanted + 1)
         };
         self.readers.insert(reader, taken);
         self.trim();
@@ -206,25 +219,31 @@ impl Feed {
     }
 
     /// Publishes a chunk whose view is already available to readers. The readers that wait for it
-    /// are woken when the result is dropped.
+    /// are woken when the result is dropped. `revisions` is `None` if only the history has all events.
     pub(crate) fn publish(
         &self,
-        revisions: Vec<Arc<RevisionEvents>>,
+        revisions: Option<Vec<Arc<RevisionEvents>>>,
         changes: Vec<StateChange>,
         view: Arc<ReadView>,
     ) -> Wakeups {
         let index = view.applied().map_or(0, |mark| mark.index);
         self.shared.changes.send(&changes, index);
         let mut ring = self.shared.ring.lock();
-        let chunk = Published {
+        let omits_events = revisions.is_none();
+        let published = Arc::new(Published {
             sequence: ring.next,
-            revisions,
+            revisions: revisions.unwrap_or_default(),
             changes,
             view: view.clone(),
+        });
+        let chunk = Chunk {
+            bytes: published.bytes(),
+            published,
+            omits_events,
         };
-        let (bytes, wakeups) = (chunk.bytes(), ring.wakeups_for(&chunk));
-        ring.chunks.push_back((Arc::new(chunk), bytes));
-        ring.bytes += bytes;
+        let wakeups = ring.wakeups_for(&chunk);
+        ring.bytes += chunk.bytes;
+        ring.chunks.push_back(chunk);
         ring.next += 1;
         ring.view = view;
         ring.trim();
@@ -234,7 +253,7 @@ impl Feed {
     /// Publishes an empty chunk with `view`, which is a newer view of the unchanged state. This
     /// makes readers release the older view that they hold.
     pub(crate) fn publish_view(&self, view: Arc<ReadView>) {
-        drop(self.publish(Vec::new(), Vec::new(), view));
+        drop(self.publish(Some(Vec::new()), Vec::new(), view));
     }
 
     /// Drops the chunks that slow readers have not taken, together with their views. Those readers
@@ -264,6 +283,16 @@ impl Feed {
         self.shared.ring.lock().view = view;
     }
 
+    /// The memory of the chunks that readers have not taken yet.
+    pub(crate) fn bytes(&self) -> usize {
+        self.shared.ring.lock().bytes
+    }
+
+    /// Changes the limit for [`Self::bytes`], starting with the next chunk.
+    pub(crate) fn limit(&self, bytes_max: usize) {
+        self.shared.ring.lock().bytes_max = bytes_max;
+    }
+
     /// Ends the feed. Readers get the remaining chunks, then `None`.
     pub(crate) fn close(&self) {
         self.shared.changes.close();
@@ -290,9 +319,9 @@ pub struct FeedReader {
 pub enum FeedItem {
     /// The next chunk.
     Next(Arc<Published>),
-    /// The reader has missed chunks, or a snapshot has replaced the state. The feed continues with
-    /// the changes after this view. The reader must get the changes up to the view from the
-    /// history.
+    /// The reader has missed chunks, a chunk had too many events for memory, or a snapshot has
+    /// replaced the state. The feed continues with the changes after this view. The reader must get
+    /// the changes up to the view from the history.
     Lagged(Arc<ReadView>),
 }
 

@@ -150,6 +150,8 @@ impl ApplyWorker {
                 self.notify_login(entries, *index);
             }
         }
+        let has_all_events = batch.outcomes.iter().all(|it| it.omitted_events == 0);
+        let revisions = has_all_events.then_some(revisions);
         let readers = self.feed.publish(revisions, changes, batch.view.clone());
         let Some(last) = entries.last() else {
             return readers;

@@ -328,6 +328,27 @@ impl RaftNode {
         )
     }
 
+    /// The bytes that each cache and buffer of the node holds, by name.
+    pub fn memory_use(&self) -> [(&'static str, u64); 5] {
+        let store = self.reads().cache_use();
+        [
+            ("block_cache", store.block_bytes),
+            ("value_cache", store.value_bytes),
+            ("memtables", store.memtable_bytes),
+            ("log_cache", self.inner.context.log.cache_bytes() as u64),
+            ("event_queue", self.feed().bytes() as u64),
+        ]
+    }
+
+    /// Resizes the store's caches, and those that scale with its block cache. After a snapshot is
+    /// installed, the store has its initial sizes until the next call.
+    pub fn resize_caches(&self, block_bytes: usize, value_bytes: usize) {
+        let recent_bytes = super::options::recent_bytes_max(block_bytes);
+        self.reads().resize_caches(block_bytes, value_bytes);
+        self.inner.context.log.limit_cache(recent_bytes);
+        self.feed().limit(recent_bytes);
+    }
+
     /// The feed of applied changes.
     pub fn feed(&self) -> &Feed {
         &self.inner.context.feed

@@ -44,9 +44,14 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// The memory for recent writes, in the feed and again in the log's cache. It scales with the
-    /// store's cache, so that one setting sizes all of them.
+    /// See [`recent_bytes_max`].
     pub(super) fn recent_bytes_max(&self) -> usize {
-        self.storage.block_cache_bytes / 3
+        recent_bytes_max(self.storage.block_cache_bytes)
     }
+}
+
+/// The memory for recent writes, in the feed and again in the log's cache. It scales with the store's
+/// cache, so that one setting sizes all of them.
+pub(super) fn recent_bytes_max(block_cache_bytes: usize) -> usize {
+    block_cache_bytes / 3
 }

@@ -241,6 +241,7 @@ mod tests {
             revision: 1,
             response,
             events: None,
+            omitted_events: 0,
             changes: Vec::new(),
         }
     }

@@ -232,8 +232,8 @@ impl Proposer {
                 index: applied.mark.index,
                 revision: applied.revision,
                 changed: !applied.changes.is_empty(),
+                events: applied.event_count(),
                 response: applied.response?,
-                events: applied.events.map_or(0, |it| it.events.len()),
             })
         }
     }

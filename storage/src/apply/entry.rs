@@ -45,8 +45,18 @@ pub struct Applied {
     pub response: Result<Response, Rejection>,
     /// The key changes, if any.
     pub events: Option<Arc<RevisionEvents>>,
+    /// If there were too many key changes to keep them in memory, their number. `events` is then
+    /// `None`, and only the history has them.
+    pub omitted_events: usize,
     /// Other state changes, for components that keep timers or caches.
     pub changes: Vec<StateChange>,
+}
+
+impl Applied {
+    /// The number of key changes.
+    pub fn event_count(&self) -> usize {
+        self.omitted_events + self.events.as_ref().map_or(0, |it| it.events.len())
+    }
 }
 
 /// A response without its outer header, which the server adds. As in etcd, the

@@ -17,11 +17,9 @@ use crate::{
         write_txn::WriteTxn,
     },
     schema::rows::Header,
-    span::KeySpan,
 };
 use bytes::Bytes;
-use std::ops::ControlFlow;
-use sternpost_proto::{etcdserverpb as pb, mvccpb};
+use sternpost_proto::etcdserverpb as pb;
 
 /// Applies a put outside of a transaction.
 pub(super) fn put(txn: &mut WriteTxn<'_>, request: &pb::PutRequest) -> Result<Response, ReadError> {
@@ -133,25 +131,17 @@ pub(super) fn delete(
     if request.range_end.is_empty() && txn.pending().is_known_absent(&request.key) {
         return Ok(pb::DeleteRangeResponse::default());
     }
-    let mut to_delete: Vec<(Bytes, Header)> = Vec::new();
-    let mut prev_kvs: Vec<mvccpb::KeyValue> = Vec::new();
-    let span = KeySpan::new(&request.key, &request.range_end);
+    let mut prev_kvs = Vec::new();
     let returns_values = request.prev_kv && txn.is_awaited;
-    let (counts, values) = (Some(txn.counts()), Values::wanted(returns_values));
-    current::walk(&txn.pending(), counts, span, values, &mut |version| {
-        let key = Bytes::copy_from_slice(version.key);
+    let values = Values::wanted(returns_values);
+    let deleted = txn.delete_range(&request.key, &request.range_end, values, |key, version| {
         if returns_values {
             prev_kvs.push(version.to_kv(key.clone()));
         }
-        to_delete.push((key, version.header));
-        Ok(ControlFlow::Continue(()))
     })?;
-    for (key, header) in &to_delete {
-        txn.delete(key, header)?;
-    }
     Ok(pb::DeleteRangeResponse {
         header: None,
-        deleted: to_delete.len() as i64,
+        deleted,
         prev_kvs,
     })
 }

@@ -9,7 +9,6 @@ use crate::{
     ids::LeaseId,
     lease::LeaseInfo,
     mvcc::write_txn::WriteTxn,
-    schema::{Family, corrupt, meta},
 };
 use sternpost_proto::internal::{LeaseCheckpoints, LeaseGrant};
 
@@ -46,13 +45,7 @@ pub(super) fn revoke(txn: &mut WriteTxn<'_>, id: i64) -> Result<Response, ReadEr
     if txn.lease(id)?.is_none() {
         return Err(Rejection::LeaseNotFound.into());
     }
-    for key in txn.lease_keys(id)? {
-        let Some(header) = txn.header(&key)? else {
-            let row = meta::lease_key(id, &key);
-            return Err(corrupt(Family::Meta, &row, "the attached key does not exist").into());
-        };
-        txn.delete(&key, &header)?;
-    }
+    txn.delete_attached(id)?;
     txn.remove_lease(id);
     Ok(Response::LeaseRevoke)
 }

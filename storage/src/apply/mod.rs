@@ -56,6 +56,7 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         revision: done.revision,
         response,
         events: done.events.map(Arc::new),
+        omitted_events: done.omitted_events,
         changes: done.changes,
     })
 }

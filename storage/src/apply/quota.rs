@@ -58,12 +58,18 @@ pub(super) fn exceeded(
             continue;
         }
         let effects = effects(txn, &rule.prefix, writes)?;
+        let amount = |change: KeyChange<'_>| match rule.kind() {
+            Kind::QuotaKeys => change.keys(),
+            _ => change.bytes(),
+        };
         let changes = effects.iter();
         let changes = changes.map(|(key, &(before, after))| KeyChange { key, before, after });
-        let growth: i64 = match rule.kind() {
-            Kind::QuotaKeys => changes.map(KeyChange::keys).sum(),
-            _ => changes.map(KeyChange::bytes).sum(),
-        };
+        let mut growth: i64 = changes.map(amount).sum();
+        each_deleted(txn, &rule.prefix, writes, |change| {
+            if !effects.contains_key(change.key) {
+                growth += amount(change);
+            }
+        })?;
         let only_updates = effects.values().all(|(before, _)| before.is_some());
         let room = room.max(if only_updates { allowance } else { 0 });
         if u64::try_from(growth).is_ok_and(|growth| growth > room) {
@@ -84,38 +90,70 @@ fn growth_max(rule: &LimitRule, writes: &[Write<'_>]) -> u64 {
     writes.iter().map(growth).sum()
 }
 
-/// What the operations do to the keys with a prefix.
+/// What the operations do to those keys with a prefix that they put.
 fn effects(txn: &WriteTxn<'_>, prefix: &[u8], writes: &[Write<'_>]) -> Result<Effects, Fault> {
     let (mut effects, read) = (Effects::new(), txn.pending());
     for write in writes {
+        if let Write::Put(put) = write
+            && put.key.starts_with(prefix)
+        {
+            let before = value_bytes(&read, &put.key)?;
+            effects.insert(put.key.clone(), (before, before));
+        }
+    }
+    for write in writes {
         match write {
-            Write::Put(put) if put.key.starts_with(prefix) => {
-                let before = value_bytes(&read, &put.key)?;
-                let (_, after) = effects.entry(put.key.clone()).or_insert((before, before));
-                let kept = after.filter(|_| put.ignore_value);
-                *after = kept.or(Some(put.value.len()));
+            Write::Put(put) => {
+                if let Some((_, after)) = effects.get_mut(&put.key) {
+                    let kept = after.filter(|_| put.ignore_value);
+                    *after = kept.or(Some(put.value.len()));
+                }
             }
-            Write::Put(_) => {}
             Write::Delete(delete) => {
                 let span = KeySpan::new(&delete.key, &delete.range_end);
                 let from_start = effects.range_mut(delete.key.clone()..);
                 for (_, (_, after)) in from_start.take_while(|(key, _)| span.contains(key)) {
                     *after = None;
                 }
-                let first = prefix.max(&delete.key);
-                if !span.contains(first) {
-                    continue;
-                }
-                let inside = KeySpan::new(first, &delete.range_end);
-                current::walk(&read, Some(txn.counts()), inside, Values::Load, &mut |it| {
-                    if !it.key.starts_with(prefix) {
-                        return Ok(ControlFlow::Break(()));
-                    }
-                    effects.insert(Bytes::copy_from_slice(it.key), (Some(it.value.len()), None));
-                    Ok(ControlFlow::Continue(()))
-                })?;
             }
         }
     }
     Ok(effects)
+}
+
+/// Passes each existing key with a prefix that the operations delete to `visit`, once. There can be
+/// too many of them to keep in memory.
+fn each_deleted(
+    txn: &WriteTxn<'_>,
+    prefix: &[u8],
+    writes: &[Write<'_>],
+    mut visit: impl FnMut(KeyChange<'_>),
+) -> Result<(), Fault> {
+    let mut deletes = Vec::from_iter(writes.iter().filter_map(|write| match write {
+        Write::Delete(delete) => Some(*delete),
+        Write::Put(_) => None,
+    }));
+    deletes.sort_by_key(|delete| &delete.key);
+    let (read, mut unvisited) = (txn.pending(), prefix.to_vec());
+    for delete in deletes {
+        let first = unvisited.as_slice().max(&delete.key[..]).to_vec();
+        if !KeySpan::new(&delete.key, &delete.range_end).contains(&first) {
+            continue;
+        }
+        let rest = KeySpan::new(&first, &delete.range_end);
+        current::walk(&read, Some(txn.counts()), rest, Values::Load, &mut |it| {
+            if !it.key.starts_with(prefix) {
+                return Ok(ControlFlow::Break(()));
+            }
+            visit(KeyChange {
+                key: it.key,
+                before: Some(it.value.len()),
+                after: None,
+            });
+            it.key.clone_into(&mut unvisited);
+            unvisited.push(0);
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(())
 }

@@ -1,9 +1,9 @@
 //! An engine that keeps all writes in memory, on top of a store that it only reads.
 //!
-//! Unlike those of other engines, its snapshots see later writes. Its only user,
-//! [`crate::offline::Replay`], therefore hands out a view only after the last write.
+//! Unlike those of other engines, its snapshots see later writes. So [`crate::offline::Replay`]
+//! hands out a view only after the last write.
 
-use super::{Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch};
+use super::{Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch, batch::Operation};
 use crate::{error::Fault, schema::Family};
 use bytes::Bytes;
 use std::{
@@ -13,8 +13,23 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// The written rows of one column family; `None` for a deleted row.
-type Rows = BTreeMap<Bytes, Option<Bytes>>;
+/// The changes of one column family.
+#[derive(Default)]
+struct Rows {
+    /// `None` for a deleted row.
+    written: BTreeMap<Bytes, Option<Bytes>>,
+    /// The first and the last key of each range in which the base is hidden. They don't overlap.
+    hidden: BTreeMap<Bytes, Bytes>,
+}
+
+impl Rows {
+    /// The last key of the hidden range that contains `key`.
+    fn hidden_until(&self, key: &[u8]) -> Option<&Bytes> {
+        let mut before = (self.hidden).range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
+        let (_, last) = before.next_back()?;
+        (key <= &last[..]).then_some(last)
+    }
+}
 
 /// The engine. Clones share the rows.
 #[derive(Clone)]
@@ -30,6 +45,31 @@ impl Layered {
         Self { base, written }
     }
 
+    /// Hides the rows of the base from `first` to `last`. Deletions in that range then take no memory.
+    pub(crate) fn hide(&self, family: Family, mut first: Bytes, mut last: Bytes) {
+        let hidden = &mut self.rows(family).hidden;
+        while let Some((from, to)) = hidden.range(..=last.clone()).next_back()
+            && *to >= first
+        {
+            let from = from.clone();
+            last = last.max(to.clone());
+            hidden.remove(&from);
+            first = first.min(from);
+        }
+        hidden.insert(first, last);
+    }
+
+    /// Puts or deletes one row.
+    pub(crate) fn write_row(&self, row: Operation<'_>) {
+        let mut rows = self.rows(row.family);
+        if row.value.is_none() && rows.hidden_until(row.key).is_some() {
+            rows.written.remove(row.key);
+        } else {
+            let value = row.value.map(Bytes::copy_from_slice);
+            rows.written.insert(Bytes::copy_from_slice(row.key), value);
+        }
+    }
+
     fn rows(&self, family: Family) -> MutexGuard<'_, Rows> {
         let rows = self.written[family as usize].lock();
         rows.unwrap_or_else(PoisonError::into_inner)
@@ -38,7 +78,10 @@ impl Layered {
 
 impl Read for Layered {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        let written = self.rows(family).get(key).cloned();
+        let rows = self.rows(family);
+        let written = rows.written.get(key).cloned();
+        let written = written.or_else(|| rows.hidden_until(key).map(|_| None));
+        drop(rows);
         match (written, &self.base) {
             (Some(value), _) => Ok(value.as_deref().map(found).is_some()),
             (None, Some(base)) => base.get(family, key, found),
@@ -72,11 +115,7 @@ impl Backend for Layered {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        for row in batch.operations() {
-            let (key, value) = (Bytes::copy_from_slice(row.key), row.value);
-            self.rows(row.family)
-                .insert(key, value.map(Bytes::copy_from_slice));
-        }
+        batch.operations().for_each(|row| self.write_row(row));
         Ok(())
     }
 
@@ -123,6 +162,7 @@ impl LayeredScan<'_> {
     fn find_written(&mut self, from: Bound<&[u8]>) {
         let rows = self.engine.rows(self.family);
         self.written = rows
+            .written
             .range::<[u8], _>((from, Bound::Unbounded))
             .take_while(|(key, _)| self.until.as_ref().is_none_or(|until| *key < until))
             .find_map(|(key, value)| Some((key.clone(), value.clone()?)));
@@ -132,9 +172,15 @@ impl LayeredScan<'_> {
     fn skip_hidden(&mut self) -> Result<(), Fault> {
         let rows = self.engine.rows(self.family);
         while let Some(base) = &mut self.base
-            && base.item().is_some_and(|(key, _)| rows.contains_key(key))
+            && let Some((key, _)) = base.item()
         {
-            base.advance()?;
+            if let Some(last) = rows.hidden_until(key) {
+                base.seek(&[&last[..], &[0]].concat())?;
+            } else if rows.written.contains_key(key) {
+                base.advance()?;
+            } else {
+                break;
+            }
         }
         Ok(())
     }

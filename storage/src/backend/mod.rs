@@ -173,6 +173,11 @@ pub(crate) trait Backend: Read {
     /// if the engine delays writes or the disk is full.
     fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault>;
 
+    /// Begins a write that is too large for memory. `None` if the engine keeps its rows there anyway.
+    fn stage(&self) -> Option<Box<dyn StagedWrite>> {
+        None
+    }
+
     /// Makes all writes before this call durable.
     fn flush_at(&self, pace: FlushPace) -> Result<(), Fault>;
 
@@ -203,6 +208,14 @@ pub(crate) trait Backend: Read {
     /// Returns the sizes of the data and the files.
     fn sizes(&self) -> Result<EngineSizes, Fault>;
 
+    /// The memory that the engine's caches hold.
+    fn cache_use(&self) -> CacheUse {
+        CacheUse::default()
+    }
+
+    /// See [`crate::ReadHandle::resize_caches`].
+    fn resize_caches(&self, _block_bytes: usize, _value_bytes: usize) {}
+
     /// Bytes written since the last explicit flush. May be slightly too high.
     fn unflushed_bytes(&self) -> u64;
 
@@ -227,6 +240,27 @@ pub(crate) trait Backend: Read {
 
     /// The number of snapshots that are in use.
     fn snapshots_held(&self) -> usize;
+}
+
+/// A write whose rows are collected in files. Until it is committed, readers don't see them, and a
+/// crash drops them. After [`Fault::DiskFull`], a call may be repeated.
+pub(crate) trait StagedWrite: Send {
+    /// Adds rows, which replace earlier ones with the same keys.
+    fn add(&mut self, batch: &WriteBatch) -> Result<(), Fault>;
+
+    /// Writes all rows atomically, and makes them and all earlier writes durable.
+    fn commit(&mut self) -> Result<(), Fault>;
+}
+
+/// The memory of a store's caches, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CacheUse {
+    /// Blocks of the table files, with their indexes and filters.
+    pub block_bytes: u64,
+    /// Values that ranges have read from the history.
+    pub value_bytes: u64,
+    /// Rows that are not flushed yet.
+    pub memtable_bytes: u64,
 }
 
 /// The purpose of a rewrite of files.
@@ -255,7 +289,7 @@ pub struct DiskUse {
     pub job_bytes: u64,
     /// The space that the deletion of all keys with a lease would take.
     pub leased_bytes: u64,
-    /// Whether a compaction is running or due.
+    /// Whether a compaction is running or due, or the files of a large write are being staged.
     pub is_compacting: bool,
     /// Whether the files should be rewritten, however much space is free.
     pub needs_reclaim: bool,

@@ -6,19 +6,20 @@
 
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
+mod caches;
 mod deferral;
 mod files;
 mod incomplete_blobs;
+mod ingestion;
 mod reclaim;
 mod recovery;
 mod scan;
-mod value_cache;
 
 pub(super) use deferral::FLUSHED_FILES_MAX;
 
 use super::{
-    Backend, DiskUse, EngineSizes, FlushPace, Prefetch, Read, Reclaim, Scan, WriteBatch,
-    compression,
+    Backend, CacheUse, DiskUse, EngineSizes, FlushPace, Prefetch, Read, Reclaim, Scan, StagedWrite,
+    WriteBatch, compression,
     disk_rate::DiskRate,
     rocks_fault::{check_current, fault, fault_in},
     rocks_options::{self, Layout},
@@ -29,10 +30,11 @@ use crate::{
     schema::{Family, meta, rows::LOG_KEY_BYTES},
     volume::{self, Reserve},
 };
+use caches::Caches;
 use incomplete_blobs::EarlierBlobs;
 use librocksdb_sys as ffi;
 use rocksdb::{
-    AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, ErrorKind,
+    AsRawPtr as _, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, ErrorKind,
     FlushOptions, Options, Range, ReadOptions, Snapshot, WriteOptions, checkpoint::Checkpoint,
     properties,
 };
@@ -55,7 +57,7 @@ pub(crate) struct Rocks {
 struct Database {
     db: DB,
     disk_rate: Arc<DiskRate>,
-    values: value_cache::ValueCache,
+    caches: Caches,
     write_options: WriteOptions,
     /// With these options, a write fails instead of waiting.
     try_write_options: WriteOptions,
@@ -76,6 +78,8 @@ struct Database {
     has_stopped_compacting: AtomicBool,
     /// Whether the automatic compactions of `log` and `ver` may be off.
     defers_rewrites: AtomicBool,
+    /// Whether a large write is being staged, which needs the space of the reserve.
+    is_ingesting: AtomicBool,
     /// The size of the steps in which files are rewritten.
     step_bytes: u64,
 }
@@ -95,6 +99,7 @@ impl Rocks {
         // A user's disk quota doesn't show as free space, so the next attempt gets the reserve.
         let rocks = rocks.inspect_err(|_| Reserve::of(&options.path).release(0))?;
         earlier_blobs.delete_unused(&rocks.database.db);
+        ingestion::delete_staged_files(&options.path);
         Ok(rocks)
     }
 
@@ -109,16 +114,17 @@ impl Rocks {
         options: &StorageOptions,
         open: impl FnOnce(&Options, Vec<ColumnFamilyDescriptor>) -> Result<DB, rocksdb::Error>,
     ) -> Result<Self, Fault> {
-        let cache = Cache::new_lru_cache(options.block_cache_bytes);
+        let caches = Caches::new(options);
         let disk_rate = DiskRate::new(options.pace.clone());
-        let mut db_options = rocks_options::database(options, &cache, &disk_rate);
+        let mut db_options = rocks_options::database(options, &disk_rate);
+        db_options.set_write_buffer_manager(&caches.memtables);
         incomplete_blobs::delete_when_abandoned(&mut db_options);
         files::recover_manually(&mut db_options);
         let compression = compression::choose(&options.path, options.compression)?;
         let layout = Layout::new(compression, volume::total_bytes(&options.path));
         let db = open(
             &db_options,
-            rocks_options::families(options, layout, &cache),
+            rocks_options::families(options, layout, &caches.blocks),
         )
         .map_err(|error| fault_in(&options.path, error))?;
         let [write_options, try_write_options] = [false, true].map(|fails| {
@@ -130,7 +136,7 @@ impl Rocks {
         let database = Database {
             db,
             disk_rate,
-            values: value_cache::new(options.value_cache_bytes),
+            caches,
             write_options,
             try_write_options,
             read_options: ReadOptions::default(),
@@ -142,6 +148,7 @@ impl Rocks {
             recovery: RwLock::default(),
             has_stopped_compacting: AtomicBool::new(false),
             defers_rewrites: AtomicBool::new(false),
+            is_ingesting: AtomicBool::new(false),
             step_bytes: layout.step_bytes,
         };
         database.measure_files();
@@ -182,6 +189,7 @@ impl Database {
         }
         self.disk_rate.pace.count_written(batch.bytes());
         self.db.write_opt(rocks_batch, options)?;
+        self.caches.forget_deleted(batch);
         let bytes = batch.bytes() + batch.len() * MEMTABLE_ROW_BYTES;
         self.unflushed_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
@@ -343,6 +351,10 @@ impl Backend for Rocks {
         }
     }
 
+    fn stage(&self) -> Option<Box<dyn StagedWrite>> {
+        Some(Box::new(ingestion::Ingestion::new(self.clone())))
+    }
+
     fn flush_at(&self, pace: FlushPace) -> Result<(), Fault> {
         self.database.check_flush_ends()?;
         let mut options = FlushOptions::default();
@@ -410,6 +422,14 @@ impl Backend for Rocks {
             disk_bytes: database.sum(&Family::ALL, properties::TOTAL_SST_FILES_SIZE)?
                 + database.property(Family::Log, TOTAL_BLOB_FILE_SIZE)?,
         })
+    }
+
+    fn cache_use(&self) -> CacheUse {
+        self.database.caches.used()
+    }
+
+    fn resize_caches(&self, block_bytes: usize, value_bytes: usize) {
+        self.database.caches.resize(block_bytes, value_bytes);
     }
 
     fn unflushed_bytes(&self) -> u64 {
@@ -486,7 +506,7 @@ impl Read for RocksSnapshot {
         key: &[u8; LOG_KEY_BYTES],
         found: &mut dyn FnMut(&[u8]),
     ) -> Result<bool, Fault> {
-        let cache = &self.database.values;
+        let cache = &self.database.caches.values;
         if let Some(row) = cache.get(key) {
             found(&row);
             return Ok(true);

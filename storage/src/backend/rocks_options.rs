@@ -8,7 +8,7 @@ use crate::{
 };
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
-    ColumnFamilyDescriptor, DBCompressionType, LogLevel, Options, WriteBufferManager,
+    ColumnFamilyDescriptor, DBCompressionType, LogLevel, Options,
 };
 use std::sync::Arc;
 
@@ -59,6 +59,9 @@ const DELETION_RATIO: f64 = 0.5;
 /// RocksDB rewrites each file of the last level once, to drop rows that a view may have pinned. Most
 /// files of the history are rewritten sooner anyway. The `rocksdb` crate has no method for this setting.
 const DELAY_REWRITES: &str = "bottommost_file_compaction_delay=3600";
+/// The blocks of a deleted file leave the cache, however few of them are cached. By default they stay
+/// until the cache is full. The `rocksdb` crate has no method for this setting.
+const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=10000";
 /// Files are rewritten in steps of this fraction of the volume, within these limits. A step needs that
 /// much free space, and smaller steps mean more files.
 const STEPS_PER_VOLUME: u64 = 32;
@@ -93,7 +96,7 @@ impl Layout {
 }
 
 /// Returns the options of the database.
-pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &Arc<DiskRate>) -> Options {
+pub(super) fn database(storage: &StorageOptions, rate: &Arc<DiskRate>) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -122,18 +125,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &Arc<DiskR
     options.set_avoid_unnecessary_blocking_io(true);
     options.set_max_manifest_file_size(MANIFEST_BYTES);
     options.set_manifest_preallocation_size(MANIFEST_BYTES);
-    options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager_with_cache(
-        memtable_bytes_max(storage),
-        false,
-        cache.clone(),
-    ));
     options
-}
-
-/// The size limit for the memtables of all families together. Their memory is charged to the block
-/// cache. The raft crate normally flushes earlier, so only bursts of writes reach this limit.
-fn memtable_bytes_max(storage: &StorageOptions) -> usize {
-    (4 * storage.write_buffer_bytes).max(16 << 20)
 }
 
 /// The size at which RocksDB flushes a memtable of this family.
@@ -172,9 +164,11 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
         Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW,
     };
     let mut family_options = Options::default()
-        .get_options_from_string(setting)
+        .get_options_from_string(format!("{setting};{UNCACHE_DELETED_FILES}"))
         .expect("RocksDB knows the option");
-    family_options.set_block_based_table_factory(&table(family, cache));
+    let mut table = table(family);
+    table.set_block_cache(cache);
+    family_options.set_block_based_table_factory(&table);
     family_options.set_write_buffer_size(memtable_bytes(family, options.write_buffer_bytes));
     family_options.set_max_write_buffer_number(BUFFERS_MAX);
     family_options.set_arena_block_size(match family {
@@ -228,9 +222,16 @@ fn set_history_options(options: &mut Options, layout: Layout) {
     }
 }
 
-fn table(family: Family, cache: &Cache) -> BlockBasedOptions {
+/// Returns the options for table files of a family that are written outside of the database.
+pub(super) fn external_tables(family: Family) -> Options {
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&table(family));
+    options.set_compression_type(DBCompressionType::Lz4);
+    options
+}
+
+fn table(family: Family) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
     table.set_block_size(BLOCK_BYTES);
     table.set_format_version(6);
     // Index and filter are partitioned and kept in the block cache, so that

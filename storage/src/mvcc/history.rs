@@ -13,8 +13,13 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use sternpost_proto::mvccpb;
+
+/// The memory of an event besides its key and value.
+const EVENT_BYTES: usize = 160;
+/// A revision whose events take more memory than this is read in parts.
+const REVISION_BYTES_MAX: usize = 4 << 20;
 
 /// Called for each event; `Break` ends the walk.
 pub(crate) type VisitEvent<'v> =
@@ -115,8 +120,7 @@ pub(crate) fn walk(
     Ok(())
 }
 
-/// Returns the events of the revisions `from` to `newest`. Stops early once `revisions_max` or
-/// `bytes_max` is reached, but never in the middle of a revision.
+/// Implements [`crate::ReadView::history`], up to the revision `newest`.
 pub(crate) fn revisions(
     read: &dyn Read,
     from: i64,
@@ -125,7 +129,7 @@ pub(crate) fn revisions(
     bytes_max: usize,
 ) -> Result<Vec<RevisionEvents>, Fault> {
     let mut all: Vec<RevisionEvents> = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut revision_bytes) = (0, 0);
     walk(
         read,
         Revision::new(from.max(0), 0),
@@ -143,15 +147,43 @@ pub(crate) fn revisions(
                     revision: revision.main,
                     events: Vec::new(),
                 });
+                revision_bytes = 0;
             }
             bytes += size(&row);
+            revision_bytes += size(&row) + EVENT_BYTES;
             if let Some(last) = all.last_mut() {
+                if revision_bytes > REVISION_BYTES_MAX.max(bytes_max) {
+                    last.events = Vec::new();
+                    return Ok(ControlFlow::Break(()));
+                }
                 last.events.push(event);
             }
             Ok(ControlFlow::Continue(()))
         },
     )?;
     Ok(all)
+}
+
+/// Implements [`crate::ReadView::revision_part`].
+pub(crate) fn part(
+    read: &dyn Read,
+    main: i64,
+    subs: RangeInclusive<i64>,
+    bytes_max: usize,
+) -> Result<Vec<Event>, Fault> {
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    let from = Revision::new(main, *subs.start());
+    walk(read, from, main, &mut |revision, row| {
+        if bytes >= bytes_max || revision.sub > *subs.end() {
+            return Ok(ControlFlow::Break(()));
+        }
+        if let Some(event) = to_event(revision, &row) {
+            bytes += size(&row) + EVENT_BYTES;
+            events.push(event);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(events)
 }
 
 /// The size of an event's key and value.

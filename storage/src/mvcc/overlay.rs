@@ -13,10 +13,10 @@
 
 use super::{header_cache::HeaderCache, key_filter::KeyFilter, prefetched_keys::PrefetchedKeys};
 use crate::{
-    backend::{Read, Scan, WriteBatch},
+    backend::{Layered, Read, Scan, WriteBatch},
     error::Fault,
     schema::{
-        Family,
+        Family, meta,
         rows::{Header, LOG_KEY_BYTES},
     },
 };
@@ -112,6 +112,18 @@ impl Overlay {
     /// The changes to be written.
     pub(crate) fn changes(&self) -> &WriteBatch {
         &self.batch
+    }
+
+    /// Copies the changes that the rest of an entry may read. Only a revocation reads which keys a
+    /// lease has, and it doesn't return to those that it has deleted.
+    pub(crate) fn copy_readable(&self, to: &Layered) {
+        let readable = self.batch.operations().filter(|row| match row.family {
+            Family::Cur => true,
+            Family::Log => self.large.contains_key(row.key),
+            Family::Ver => false,
+            Family::Meta => row.key.first() != Some(&meta::LEASE_KEY),
+        });
+        readable.for_each(|row| to.write_row(row));
     }
 
     /// Removes all changes after they have been written.

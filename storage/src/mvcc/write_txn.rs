@@ -1,6 +1,8 @@
 //! Collects the changes of one log entry. They share a main revision, and get
 //! sub-revisions in the order in which they are made.
 
+mod deletion;
+
 use super::{
     count::CountTable, current, digest, digest::DigestRecord, overlay::Pending,
     prefetched_keys::PrefetchedKeys, source::Source, visit::Values, writer::Writer,
@@ -31,8 +33,15 @@ use sternpost_proto::internal::LeaseRecord;
 pub(crate) struct WriteTxn<'w> {
     writer: &'w mut Writer,
     begin: i64,
+    /// Empty once changes were spilled to files.
     events: Vec<Event>,
+    /// The number of events, including those that are not kept.
+    event_count: i64,
     changes: Vec<StateChange>,
+    /// The memory that deletions may still take before they are spilled.
+    deletion_room: usize,
+    /// The first and the last key of each range that was deleted since the last spill.
+    emptied: Vec<(Bytes, Bytes)>,
     /// The keys that existed in the prefetched range before this entry. Set by `prefetch`.
     prefetched: Option<PrefetchedKeys>,
     /// See [`crate::Entry::is_awaited`].
@@ -43,6 +52,7 @@ pub(crate) struct WriteTxn<'w> {
 pub(crate) struct Finished {
     pub revision: i64,
     pub events: Option<RevisionEvents>,
+    pub omitted_events: usize,
     pub changes: Vec<StateChange>,
 }
 
@@ -51,9 +61,12 @@ impl<'w> WriteTxn<'w> {
     pub(crate) fn begin(writer: &'w mut Writer) -> Self {
         let begin = writer.state.revision;
         Self {
+            deletion_room: writer.spill_bytes,
+            emptied: Vec::new(),
             writer,
             begin,
             events: Vec::new(),
+            event_count: 0,
             changes: Vec::new(),
             prefetched: None,
             is_awaited: true,
@@ -98,6 +111,7 @@ impl<'w> WriteTxn<'w> {
     pub(crate) fn finish(self) -> Finished {
         let revision = self.revision();
         self.writer.state.revision = revision;
+        let omitted_events = self.event_count as usize - self.events.len();
         let events = (!self.events.is_empty()).then_some(RevisionEvents {
             revision,
             events: self.events,
@@ -105,6 +119,7 @@ impl<'w> WriteTxn<'w> {
         Finished {
             revision,
             events,
+            omitted_events,
             changes: self.changes,
         }
     }
@@ -112,7 +127,7 @@ impl<'w> WriteTxn<'w> {
     /// The revision that reads within this entry see. It increases by one as soon as the entry has
     /// changed a key.
     pub(crate) fn revision(&self) -> i64 {
-        self.begin + i64::from(!self.events.is_empty())
+        self.begin + i64::from(self.event_count > 0)
     }
 
     /// The revision before this entry.
@@ -187,7 +202,7 @@ impl<'w> WriteTxn<'w> {
         };
         self.put_version(key, value, &header, old);
         self.move_lease(key, old.map_or(0, |old| old.lease), lease);
-        self.events.push(Event {
+        self.add_event(Event {
             revision,
             key: key.clone(),
             change: Change::Put {
@@ -237,12 +252,12 @@ impl<'w> WriteTxn<'w> {
     }
 
     /// Deletes a key whose current version is `old`.
-    pub(crate) fn delete(&mut self, key: &Bytes, old: &Header) -> Result<(), Fault> {
+    fn delete(&mut self, key: &Bytes, old: &Header) -> Result<(), Fault> {
         let revision = self.next_revision();
         size::count(self.writer, key, None)?;
         self.put_deletion(key, revision, Some(old))?;
         self.move_lease(key, old.lease, 0);
-        self.events.push(Event {
+        self.add_event(Event {
             revision,
             key: key.clone(),
             change: Change::Delete,
@@ -281,7 +296,14 @@ impl<'w> WriteTxn<'w> {
     }
 
     fn next_revision(&self) -> Revision {
-        Revision::new(self.begin + 1, self.events.len() as i64)
+        Revision::new(self.begin + 1, self.event_count)
+    }
+
+    fn add_event(&mut self, event: Event) {
+        self.event_count += 1;
+        if !self.writer.has_spilled() {
+            self.events.push(event);
+        }
     }
 
     /// Writes a row of the history and adds it to the state digest. Returns the row's position in
@@ -334,11 +356,6 @@ impl<'w> WriteTxn<'w> {
     /// A lease, if it exists.
     pub(crate) fn lease(&self, id: LeaseId) -> Result<Option<LeaseInfo>, Fault> {
         lease::get(&self.pending(), id)
-    }
-
-    /// The keys attached to a lease, sorted.
-    pub(crate) fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
-        lease::keys(&self.pending(), id)
     }
 
     /// Stores a new or changed lease.

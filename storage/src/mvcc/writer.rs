@@ -8,7 +8,7 @@ use super::{
     source::Source,
 };
 use crate::{
-    backend::{Backend, WriteBatch, get_owned},
+    backend::{Backend, Layered, Read, StagedWrite, WriteBatch, get_owned},
     cluster::ClusterState,
     error::Fault,
     failpoint,
@@ -17,7 +17,12 @@ use crate::{
         meta::{self, StateRow},
     },
 };
+use bytes::Bytes;
 use std::sync::Arc;
+
+/// The deletions of an entry are spilled to files whenever they take this much memory, which is the
+/// case after about 17,000 keys of 40 bytes.
+const SPILL_BYTES: usize = 8 << 20;
 
 /// The writer's state, including pending changes.
 pub(crate) struct Writer {
@@ -32,6 +37,16 @@ pub(crate) struct Writer {
     format: u32,
     /// Called when the disk is full.
     pub on_disk_full: DiskFullHandler,
+    /// [`SPILL_BYTES`], except in tests. No result depends on it.
+    pub spill_bytes: usize,
+    spill: Option<Spill>,
+}
+
+/// Pending changes that were moved from the overlay to files (ADR 0046).
+struct Spill {
+    files: Box<dyn StagedWrite>,
+    /// The engine with those of the changes that the rest of the entry may read.
+    state: Layered,
 }
 
 /// Called when the disk is full. Waits, then returns whether to retry.
@@ -68,12 +83,52 @@ impl Writer {
             cluster,
             format: format.max(schema::FORMAT_WITHOUT_AUTH),
             on_disk_full: Box::new(|_| false),
+            spill_bytes: SPILL_BYTES,
+            spill: None,
         })
     }
 
     /// The state, including pending changes.
     pub(crate) fn pending(&self) -> Pending<'_> {
-        self.overlay.over(&*self.backend)
+        self.overlay
+            .over(below_overlay(&self.spill, &*self.backend))
+    }
+
+    /// Whether pending changes are in files. They must be written before the next entry is applied.
+    pub(crate) fn has_spilled(&self) -> bool {
+        self.spill.is_some()
+    }
+
+    /// Moves the pending changes to files, if the engine has any. They stay readable. `emptied` has the
+    /// first and the last key of ranges whose keys were all deleted.
+    pub(crate) fn spill(&mut self, emptied: &[(Bytes, Bytes)]) -> Result<(), Fault> {
+        self.begin_spill();
+        if let Some(Spill { state, .. }) = &self.spill {
+            for (first, last) in emptied {
+                state.hide(Family::Cur, first.clone(), last.clone());
+            }
+            self.overlay.copy_readable(state);
+        }
+        self.spill_unread()
+    }
+
+    /// Like [`Self::spill`], for changes that the entry won't read again.
+    pub(crate) fn spill_unread(&mut self) -> Result<(), Fault> {
+        self.begin_spill();
+        if let Some(Spill { files, .. }) = &mut self.spill {
+            with_space(&mut self.on_disk_full, || files.add(self.overlay.changes()))?;
+            self.overlay.clear();
+        }
+        Ok(())
+    }
+
+    fn begin_spill(&mut self) {
+        if self.spill.is_none() {
+            self.spill = self.backend.stage().map(|files| Spill {
+                files,
+                state: Layered::new(Some(self.backend.clone() as Arc<dyn Read>)),
+            });
+        }
     }
 
     /// The state in the engine, without pending changes. The result carries the writer's current
@@ -103,11 +158,12 @@ impl Writer {
     /// entry.
     pub(crate) fn write_out(&mut self) -> Result<(), Fault> {
         self.add_state_rows()?;
-        loop {
-            match self.backend.write(self.overlay.changes()) {
-                Ok(()) => break,
-                Err(full @ Fault::DiskFull(_)) if (self.on_disk_full)(&full) => {}
-                Err(fault) => return Err(fault),
+        let (wait, changes) = (&mut self.on_disk_full, self.overlay.changes());
+        match self.spill.take() {
+            None => with_space(wait, || self.backend.write(changes))?,
+            Some(Spill { mut files, .. }) => {
+                with_space(wait, || files.add(changes))?;
+                with_space(wait, || files.commit())?;
             }
         }
         self.clear_pending()
@@ -126,7 +182,8 @@ impl Writer {
     /// Adds the changed rows of the key count table, and the state row (revision, applied mark and
     /// digest), to the pending changes.
     fn add_state_rows(&mut self) -> Result<(), Fault> {
-        self.counts.store(&mut self.overlay, &*self.backend)?;
+        let base = below_overlay(&self.spill, &*self.backend);
+        self.counts.store(&mut self.overlay, base)?;
         let state = self.state;
         self.overlay.batch().put_with(
             Family::Meta,
@@ -141,6 +198,27 @@ impl Writer {
         failpoint!("afterCommit");
         self.overlay.clear();
         self.counts.search_gaps(&*self.backend)
+    }
+}
+
+/// The state that the overlay's changes apply to.
+fn below_overlay<'a>(spill: &'a Option<Spill>, backend: &'a dyn Read) -> &'a dyn Read {
+    match spill {
+        Some(spill) => &spill.state,
+        None => backend,
+    }
+}
+
+/// Repeats a write while the disk is full, for as long as `wait` agrees.
+fn with_space(
+    wait: &mut DiskFullHandler,
+    mut write: impl FnMut() -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    loop {
+        match write() {
+            Err(full @ Fault::DiskFull(_)) if wait(&full) => {}
+            result => return result,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use super::{
     digests::{Digests, StateDigest},
     view::ReadView,
 };
-use crate::{Journal, backend::Backend};
+use crate::{CacheUse, Journal, backend::Backend};
 use arc_swap::ArcSwap;
 use std::sync::{
     Arc,
@@ -166,6 +166,19 @@ impl ReadHandle {
     /// request, use the cached [`Self::db_bytes`] instead.
     pub fn sizes(&self) -> Sizes {
         self.shared.measure()
+    }
+
+    /// The memory that the store's caches hold.
+    pub fn cache_use(&self) -> CacheUse {
+        self.shared.backend().cache_use()
+    }
+
+    /// Changes the sizes of the block cache, which includes the memtables, and of the cache of values.
+    /// A store that replaces this one starts with the sizes of its own options.
+    pub fn resize_caches(&self, block_bytes: usize, value_bytes: usize) {
+        self.shared
+            .backend()
+            .resize_caches(block_bytes, value_bytes);
     }
 
     /// The cached `dbSize`, which every write checks against the quota. It is updated after each

@@ -1,8 +1,18 @@
-//! Exports the history as rows of etcd's bucket `key`, in steps.
+//! Reads the history in steps: a large revision as events, or all of it as rows of etcd's bucket `key`.
 
 use super::view::ReadView;
-use crate::{backend::Uncached, error::Fault, ids::Revision, mvcc::history, schema::etcd};
-use std::{ops::ControlFlow, sync::Arc};
+use crate::{
+    backend::Uncached,
+    error::{Fault, ReadError, Rejection},
+    event::Event,
+    ids::Revision,
+    mvcc::history,
+    schema::etcd,
+};
+use std::{
+    ops::{ControlFlow, RangeInclusive},
+    sync::Arc,
+};
 
 /// Called with the key and the value of each row; `Break` ends the step.
 pub type VisitRow<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
@@ -20,6 +30,21 @@ pub struct HistoryRows {
 }
 
 impl ReadView {
+    /// Returns the first events of a revision that have these sub-revisions, until they take
+    /// `bytes_max` of memory. The result is empty only if there are none.
+    pub fn revision_part(
+        &self,
+        revision: i64,
+        subs: RangeInclusive<i64>,
+        bytes_max: usize,
+    ) -> Result<Vec<Event>, ReadError> {
+        if revision < self.compact_revision() {
+            return Err(Rejection::Compacted.into());
+        }
+        let read = Uncached(self.snapshot());
+        Ok(history::part(&read, revision, subs, bytes_max)?)
+    }
+
     /// Starts an export at the first row.
     pub fn history_rows(self: &Arc<Self>) -> HistoryRows {
         self.history_rows_from(0)

@@ -303,6 +303,9 @@ impl ReadView {
     /// or `bytes_max` is reached, but never in the middle of a revision. The result is empty if
     /// `from` is after the current revision. Rejected with `Compacted` if `from` is before the
     /// compact revision.
+    ///
+    /// A revision that takes several MiB, and more than `bytes_max`, is listed without events and
+    /// ends the result. [`Self::revision_part`] reads such a revision.
     pub fn history(
         &self,
         from: i64,

@@ -1,11 +1,12 @@
 // The functions of files.rs. RocksDB's C interface doesn't list blob files, drops the errors of manual
-// compactions, and can't resume a database.
+// compactions, can't ingest into several families at once, and can't resume a database.
 
 #include <cstdint>
 #include <cstring>
 #include <future>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "rocksdb/convenience.h"
 #include "rocksdb/db.h"
@@ -29,6 +30,11 @@ struct rocksdb_options_t {
 struct Key {
   const char* data;
   size_t size;
+};
+struct Ingested {
+  rocksdb_column_family_handle_t* family;
+  Key path;
+  bool has_tombstones;
 };
 struct Table {
   uint64_t bytes, rows, tombstones, oldest_blob;
@@ -95,6 +101,26 @@ extern "C" char* sternpost_list_files(rocksdb_t* db, rocksdb_column_family_handl
   }
   for (const auto& file : meta.blob_files) {
     add_blob(files, {file.blob_file_number, file.total_blob_bytes, file.garbage_blob_bytes});
+  }
+  return Error(status);
+}
+
+// The files of a family must be adjacent.
+extern "C" char* sternpost_ingest(rocksdb_t* db, const Ingested* files, size_t count) {
+  std::vector<rocksdb::IngestExternalFileArg> families;
+  std::vector<rocksdb::ColumnFamilyHandle*> with_tombstones;
+  for (const Ingested* file = files; file != files + count; file++) {
+    if (families.empty() || families.back().column_family != file->family->rep) {
+      families.emplace_back().column_family = file->family->rep;
+      families.back().options.move_files = true;
+      if (file->has_tombstones) with_tombstones.push_back(file->family->rep);
+    }
+    families.back().external_files.emplace_back(file->path.data, file->path.size);
+  }
+  const Status status = db->rep->IngestExternalFiles(families);
+  // Unlike a flushed file, an ingested one isn't compacted for its tombstones, which slow scans down.
+  for (auto* family : with_tombstones) {
+    if (status.ok()) db->rep->SuggestCompactRange(family, nullptr, nullptr).PermitUncheckedError();
   }
   return Error(status);
 }

@@ -1,4 +1,4 @@
-//! Lists and compacts the files of a column family, and resumes a database after a full disk.
+//! Lists, compacts and ingests the files of a column family, and resumes a database after a full disk.
 
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
@@ -6,10 +6,22 @@ use super::Database;
 use crate::{backend::rocks_fault::fault_of_text, error::Fault, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, Options};
-use std::ffi::{CStr, c_char, c_void};
+use std::{
+    ffi::{CStr, c_char, c_void},
+    os::unix::ffi::OsStrExt as _,
+    path::PathBuf,
+};
 
 #[repr(C)]
 struct Key(*const u8, usize);
+
+/// A table file that is added to a family.
+#[repr(C)]
+struct Ingested {
+    family: Handle,
+    path: Key,
+    has_tombstones: bool,
+}
 
 /// The figures of a table file.
 #[repr(C)]
@@ -78,6 +90,7 @@ unsafe extern "C" {
         add_table: unsafe extern "C" fn(*mut c_void, Table, Key, Key),
         add_blob: unsafe extern "C" fn(*mut c_void, Blob),
     ) -> *mut c_char;
+    fn sternpost_ingest(db: Db, files: *const Ingested, count: usize) -> *mut c_char;
     fn sternpost_compact(
         db: Db,
         family: Handle,
@@ -137,6 +150,25 @@ impl Database {
         unsafe {
             let (db, family) = (self.db.as_raw_ptr(), self.family(family).inner());
             self.result(sternpost_compact(db, family, first, last, is_forced, blobs))
+        }
+    }
+
+    /// Moves table files into each family, all or none of them.
+    pub(super) fn ingest(&self, paths: [&[PathBuf]; Family::ALL.len()]) -> Result<(), Fault> {
+        let _running = self.running().map_err(|error| self.fault(error))?;
+        let mut files = Vec::new();
+        for (family, paths) in Family::ALL.into_iter().zip(paths) {
+            let paths = paths.iter().map(|path| path.as_os_str().as_bytes());
+            files.extend(paths.map(|path| Ingested {
+                family: self.family(family).inner(),
+                path: Key(path.as_ptr(), path.len()),
+                has_tombstones: matches!(family, Family::Cur | Family::Meta),
+            }));
+        }
+        // SAFETY: `self` keeps the database and the families open, and the paths outlive the call.
+        unsafe {
+            let db = self.db.as_raw_ptr();
+            self.result(sternpost_ingest(db, files.as_ptr(), files.len()))
         }
     }
 

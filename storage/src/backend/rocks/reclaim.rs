@@ -64,7 +64,8 @@ impl Database {
             step_bytes,
             job_bytes: job_bytes.min(file_bytes),
             leased_bytes: DELETION_COPIES * self.attachment_bytes.load(Ordering::Relaxed),
-            is_compacting: self.sum(&Family::ALL, properties::COMPACTION_PENDING)? > 0
+            is_compacting: self.is_ingesting.load(Ordering::Relaxed)
+                || self.sum(&Family::ALL, properties::COMPACTION_PENDING)? > 0
                 || self.property(Family::Log, properties::NUM_RUNNING_COMPACTIONS)? > 0,
             needs_reclaim: garbage_bytes >= GARBAGE_BYTES_MIN.max(blobs / 2)
                 || self.has_many_blob_files()?

@@ -380,7 +380,7 @@ fn a_prefetch_caches_the_first_rows_up_to_its_limit() {
     manual.rocks.write(&batch).unwrap();
     let snapshot = manual.rocks.snapshot();
     snapshot.prefetcher().unwrap().prefetch(&keys);
-    let is_cached = |key| manual.rocks.database.values.contains_key(key);
+    let is_cached = |key| manual.rocks.database.caches.values.contains_key(key);
     assert!(keys[..200].iter().all(is_cached));
     assert!(!keys[300..].iter().any(is_cached));
 }

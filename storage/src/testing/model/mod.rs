@@ -104,6 +104,7 @@ impl Model {
             revision: self.revision,
             response,
             events,
+            omitted_events: 0,
             changes,
         })
     }
