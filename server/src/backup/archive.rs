@@ -1,7 +1,11 @@
 //! Archives all changes between full backups, by uploading them as increments. This runs during a
 //! session: a period in which this member is responsible for backups.
 
-use super::{backlog, increments, session::BackupSession};
+use super::{
+    backlog,
+    increments::{self, Gap},
+    session::BackupSession,
+};
 use sternpost_backup::{Repository, Timeline};
 use sternpost_storage::StatePoint;
 use tokio::time::Instant;
@@ -81,6 +85,25 @@ pub async fn run(session: &BackupSession<'_>, repository: &Repository) {
     }
 }
 
+/// Continues the archive with a full backup, unless another member can fill the gap.
+fn skip(session: &BackupSession<'_>, gap: Gap) {
+    let archived = session.archived();
+    match gap {
+        Gap::Dropped if pass_on(session, archived.index) => return,
+        Gap::Dropped => tracing::warn!(
+            archived = archived.revision,
+            "changes were dropped before they were archived, so the archive has a gap: taking a full backup"
+        ),
+        Gap::LargeRevision => tracing::warn!(
+            archived = archived.revision,
+            "a write has changed more keys than fit into memory, so the archive has a gap: taking a full backup"
+        ),
+    }
+    let now = backlog::observe(session.context);
+    session.require_full(now.index);
+    session.advance(now);
+}
+
 /// Uploads all entries up to the state `end`.
 async fn upload_until(
     session: &BackupSession<'_>,
@@ -88,19 +111,12 @@ async fn upload_until(
     end: StatePoint,
 ) -> anyhow::Result<()> {
     while session.archived().index < end.index && session.is_on_timeline() {
-        let next = increments::next(session, end.index)?;
-        let Some((mut name, increment)) = next else {
-            if pass_on(session, session.archived().index) {
+        let (mut name, increment) = match increments::next(session, end.index)? {
+            Ok(next) => next,
+            Err(gap) => {
+                skip(session, gap);
                 break;
             }
-            tracing::warn!(
-                archived = session.archived().revision,
-                "changes were dropped before they were archived, so the archive has a gap: taking a full backup"
-            );
-            let now = backlog::observe(session.context);
-            session.require_full(now.index);
-            session.advance(now);
-            break;
         };
         let file = repository.encode(increment)?;
         name.bytes = file.len() as u64;

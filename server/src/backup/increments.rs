@@ -22,6 +22,18 @@ const BYTES_MAX: usize = 2 << 20;
 /// than a millisecond.
 const STEP_ROWS: usize = 512;
 
+/// The memory of a row besides its key and value.
+const ROW_BYTES: usize = 96;
+
+/// Why no increment can continue the archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gap {
+    /// This member no longer knows the changes.
+    Dropped,
+    /// The next revision changes more keys than fit into memory.
+    LargeRevision,
+}
+
 /// Whether this member has had a state, and still knows every change after it.
 pub fn can_continue(reader: &Reader, point: StatePoint) -> bool {
     reader
@@ -40,7 +52,7 @@ pub fn has_other_rows(reader: &Reader, name: Name, checksum: u32) -> bool {
     let view = reader.member.node.reads().view();
     view.has_every_change_after(name.first - 1)
         && rows(reader, &view, name.first, name.revision)
-            .is_ok_and(|(rows, _)| increment::checksum(&rows) != checksum)
+            .is_ok_and(|it| it.is_some_and(|(rows, _)| increment::checksum(&rows) != checksum))
 }
 
 /// The newest view from which no compaction has removed changes after a state.
@@ -56,12 +68,14 @@ fn view_after(reader: &Reader, point: StatePoint) -> Option<Arc<ReadView>> {
         .rfind(|view| view.has_every_change_after(point.revision))
 }
 
-/// Builds the increment that continues the archive, at most up to the index `end`. Returns `None`
-/// if the changes are no longer known.
-pub fn next(session: &BackupSession<'_>, end: u64) -> Result<Option<(Name, Increment)>, Fault> {
+/// Builds the increment that continues the archive, at most up to the index `end`.
+pub fn next(
+    session: &BackupSession<'_>,
+    end: u64,
+) -> Result<Result<(Name, Increment), Gap>, Fault> {
     let (reader, after) = (&session.context.reader, session.archived());
     let Some(view) = view_after(reader, after) else {
-        return Ok(None);
+        return Ok(Err(Gap::Dropped));
     };
     let count = (end.min(view.point().index) - after.index).min(ENTRIES_MAX);
     let slice = reader.member.node.reads().journal().slice(after, count);
@@ -70,9 +84,12 @@ pub fn next(session: &BackupSession<'_>, end: u64) -> Result<Option<(Name, Incre
         mut changes,
     } = slice.unwrap_or_default();
     let Some(newest) = points.last() else {
-        return Ok(None);
+        return Ok(Err(Gap::Dropped));
     };
-    let (rows, last_revision) = rows(reader, &view, after.revision + 1, newest.revision)?;
+    let Some((rows, last_revision)) = rows(reader, &view, after.revision + 1, newest.revision)?
+    else {
+        return Ok(Err(Gap::LargeRevision));
+    };
     points.retain(|point| point.revision <= last_revision);
     points.insert(0, after);
     let last = points[points.len() - 1];
@@ -106,17 +123,18 @@ pub fn next(session: &BackupSession<'_>, end: u64) -> Result<Option<(Name, Incre
         entry_times,
         ..Increment::default()
     };
-    Ok(Some((name, increment)))
+    Ok(Ok((name, increment)))
 }
 
 /// Reads the rows from revision `first` up to at most revision `last`, and never splits a revision.
-/// Returns the rows and the last revision that was read.
+/// Returns the rows and the last revision that was read; `None` if `first` doesn't fit into memory.
 fn rows(
     reader: &Reader,
     view: &Arc<ReadView>,
     first: i64,
     last: i64,
-) -> Result<(Vec<ArchivedRow>, i64), Fault> {
+) -> Result<Option<(Vec<ArchivedRow>, i64)>, Fault> {
+    let memory_max = reader.member.memory_shares().transaction as usize;
     let mut history = view.history_rows_from(first);
     let mut throttle = Throttle::new(reader);
     // All rows share one buffer. While the buffer is being filled, only the lengths of the rows are
@@ -143,6 +161,14 @@ fn rows(
                 false => ControlFlow::Break(()),
             }
         })?;
+        if data.len() + lengths.len() * ROW_BYTES > memory_max {
+            // The earlier revisions get an increment of their own.
+            drop((data, lengths));
+            return match newest > first {
+                true => rows(reader, view, first, newest - 1),
+                false => Ok(None),
+            };
+        }
         if is_full || is_last {
             break;
         }
@@ -156,5 +182,5 @@ fn rows(
         key: data.split_to(key),
         value: data.split_to(value),
     });
-    Ok((rows.collect(), newest))
+    Ok(Some((rows.collect(), newest)))
 }

@@ -24,9 +24,15 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use sternpost_auth::{Credentials, Tokens, extract_credential};
-use sternpost_config::{Config, ConsoleMode};
+use sternpost_config::{Config, ConsoleMode, MemoryShares};
 use sternpost_inspect::{
     Usage,
     doctor::{Counters, History},
@@ -55,6 +61,8 @@ pub struct Member {
     pub metrics: Metrics,
     /// The memory budget of connections and watches.
     pub memory: Arc<MemoryPool>,
+    /// The current memory limit, which may differ from that in `config`.
+    memory_limit: AtomicU64,
     /// The member and cluster ID.
     pub identity: Identity,
     /// The current leader. Async code can read it without holding a lock across an `await`.
@@ -104,6 +112,7 @@ impl Member {
             history: History::default(),
             identity,
             memory: MemoryPool::new(config.memory().pool),
+            memory_limit: config.memory().limit.into(),
             role: member_role,
             shedding: Shedding::default(),
             peers: PeerTable::default(),
@@ -115,6 +124,18 @@ impl Member {
             mixed,
             metrics,
         }
+    }
+
+    /// The shares of the current memory limit.
+    pub fn memory_shares(&self) -> MemoryShares {
+        MemoryShares::of(self.memory_limit.load(Relaxed))
+    }
+
+    /// Sizes the caches and the pool for another memory limit.
+    pub fn resize_memory(&self, shares: MemoryShares) {
+        self.memory_limit.store(shares.limit, Relaxed);
+        self.memory.resize(shares.pool);
+        (self.node).resize_caches(shares.cache as usize, shares.values as usize);
     }
 
     /// The newest feature level to which this member lets the cluster rise.
@@ -241,9 +262,7 @@ impl Member {
 
     /// Waits until the entry with this index is applied on this member.
     pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ApiError> {
-        self.role
-            .has_waited
-            .store(true, std::sync::atomic::Ordering::Relaxed);
+        self.role.has_waited.store(true, Relaxed);
         let is_applied = || {
             let applied = self.node.reads().view().applied();
             applied.is_some_and(|mark| mark.index >= index)

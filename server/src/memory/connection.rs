@@ -116,12 +116,12 @@ impl ConnectionMemory {
 
     /// Whether the connection's requests would exceed its allowance with this many more bytes.
     pub fn refuses(&self, bytes: usize) -> bool {
-        self.exceeds(bytes, |pool| pool.size)
+        self.exceeds(bytes, MemoryPool::size)
     }
 
     /// Like [`Self::refuses`], for a small call that has a reserve beyond the pool.
     pub fn refuses_vital(&self) -> bool {
-        self.exceeds(0, |pool| pool.size + pool.margin())
+        self.exceeds(0, |pool| pool.size() + pool.margin())
     }
 
     fn exceeds(&self, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
@@ -130,7 +130,7 @@ impl ConnectionMemory {
         // pool, because each counts the values that it shares with others.
         let free = |it: &MemoryPool| {
             let responses = it.bytes(Use::Reserved) + it.bytes(Use::Unsent) / 8 * 7;
-            let responses = responses.min(it.size / 8 * 7);
+            let responses = responses.min(it.size() / 8 * 7);
             size(it).saturating_sub(it.bytes(Use::Request) + responses + bytes)
         };
         held > SMALL_MESSAGE_BYTES

@@ -8,15 +8,17 @@
 //!    (`transport/watchdog.rs`).
 
 mod connection;
+mod permits;
 mod responses;
 
 pub use connection::{ConnectionMemory, MemoryReservation, holding};
 pub use responses::{ResponseMemory, SHORT_RESPONSE_BYTES};
 
+use permits::Permits;
 use responses::ResponseLine;
 use std::sync::{
     Arc,
-    atomic::{AtomicIsize, Ordering::Relaxed},
+    atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed},
 };
 use tokio::sync::Notify;
 
@@ -24,6 +26,10 @@ use tokio::sync::Notify;
 pub const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// Approximate memory of a call without its messages.
 pub const CALL_BYTES: usize = 4 << 10;
+/// A watch hub takes up to about 12 MiB outside of the pool while it reads or encodes events. One hub
+/// may do so for each of these bytes of the pool, but at least `HUBS_MIN`.
+const POOL_BYTES_PER_HUB: usize = 64 << 20;
+const HUBS_MIN: usize = 2;
 
 /// Why a connection keeps bytes in memory. The first three take them from the pool. The others
 /// describe bytes that are already counted there.
@@ -48,7 +54,11 @@ const USES: usize = Use::Stalled as usize + 1;
 
 /// The memory that all connections share.
 pub struct MemoryPool {
-    size: usize,
+    /// One for each watch hub that may deliver new events with previous values, or very many of them.
+    pub deliveries: Permits,
+    /// One for each watch hub that may read the history.
+    pub turns: Permits,
+    size: AtomicUsize,
     /// By [`Use`]. Concurrent reports of a connection can make a counter negative for a moment.
     used: [AtomicIsize; POOL_USES],
     line: ResponseLine,
@@ -58,12 +68,35 @@ pub struct MemoryPool {
 impl MemoryPool {
     /// An unused pool of this many bytes.
     pub fn new(bytes: u64) -> Arc<Self> {
-        Arc::new(Self {
-            size: bytes as usize,
+        let pool = Self {
+            deliveries: Permits::default(),
+            turns: Permits::default(),
+            size: AtomicUsize::new(0),
             used: Default::default(),
-            line: ResponseLine::new(bytes as usize),
+            line: ResponseLine::new(),
             shortage: Notify::new(),
-        })
+        };
+        pool.resize(bytes);
+        Arc::new(pool)
+    }
+
+    /// Changes the size. What is in use stays, so a reduction may take several calls.
+    pub fn resize(&self, bytes: u64) {
+        let bytes = bytes as usize;
+        self.size.store(bytes, Relaxed);
+        self.line.resize(bytes);
+        for permits in [&self.deliveries, &self.turns] {
+            permits.resize(HUBS_MIN.max(bytes / POOL_BYTES_PER_HUB));
+        }
+        if self.is_short() {
+            self.shortage.notify_one();
+            self.line.wake();
+        }
+    }
+
+    /// The size in bytes.
+    pub fn size(&self) -> usize {
+        self.size.load(Relaxed)
     }
 
     /// Whether something that could also wait may take `bytes` now. The last quarter of the pool is
@@ -86,19 +119,20 @@ impl MemoryPool {
 
     /// The bytes that nobody holds.
     pub fn free(&self) -> usize {
-        self.size.saturating_sub(self.used())
+        self.size().saturating_sub(self.used())
     }
 
     /// An amount that is too small to be the cause of a shortage.
     pub fn margin(&self) -> usize {
-        self.size / 16
+        self.size() / 16
     }
 
     fn has_room(&self, bytes: usize) -> bool {
-        self.used().saturating_add(bytes) <= self.size / 4 * 3
+        self.used().saturating_add(bytes) <= self.size() / 4 * 3
     }
 
-    fn used(&self) -> usize {
+    /// The bytes that are held.
+    pub fn used(&self) -> usize {
         self.bytes(Use::Request) + self.bytes(Use::Reserved) + self.bytes(Use::Unsent)
     }
 

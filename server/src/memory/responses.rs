@@ -9,7 +9,7 @@
 
 use super::{
     CALL_BYTES, ConnectionMemory, MemoryPool, MemoryReservation, SMALL_MESSAGE_BYTES, Use,
-    connection::Account, holding,
+    connection::Account, holding, permits::Permits,
 };
 use crate::error::ApiError;
 use bytes::Bytes;
@@ -36,19 +36,25 @@ pub(super) struct ResponseLine {
     /// Its only permit belongs to the first in line.
     first: Semaphore,
     changed: Notify,
-    overtaking: Arc<Semaphore>,
+    overtaking: Permits,
     /// The permits for longer responses.
-    passing: Arc<Semaphore>,
+    passing: Permits,
 }
 
 impl ResponseLine {
-    pub(super) fn new(pool_bytes: usize) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             first: Semaphore::new(1),
             changed: Notify::new(),
-            overtaking: Semaphore::new(SHORT_RESPONSE_BYTES.max(pool_bytes / 12)).into(),
-            passing: Semaphore::new(pool_bytes / 6).into(),
+            overtaking: Permits::default(),
+            passing: Permits::default(),
         }
+    }
+
+    pub(super) fn resize(&self, pool_bytes: usize) {
+        self.overtaking
+            .resize(SHORT_RESPONSE_BYTES.max(pool_bytes / 12));
+        self.passing.resize(pool_bytes / 6);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -72,11 +78,11 @@ impl Turns {
 impl MemoryPool {
     /// Waits as the first in line. Returns `None` if requests leave no room.
     async fn until_room(&self, bytes: usize, began: Instant) -> Option<()> {
-        let beside_max = (self.size - self.margin()).saturating_sub(bytes);
         loop {
+            let beside_max = self.size().saturating_sub(self.margin() + bytes);
             let (used, requests) = (self.used(), self.bytes(Use::Request));
             // With few other responses there is little to wait for.
-            if self.has_room(bytes) || used <= beside_max.min(requests + self.size / 4) {
+            if self.has_room(bytes) || used <= beside_max.min(requests + self.size() / 4) {
                 return Some(());
             }
             if requests > beside_max && began.elapsed() >= REQUESTS_WAIT_MAX {
@@ -120,7 +126,7 @@ impl Account {
 impl ConnectionMemory {
     /// The size of the largest response. gRPC has 32 bits for the length of a message.
     pub fn response_max(&self) -> usize {
-        let pool_bytes = self.0.as_ref().map_or(usize::MAX, |it| it.pool.size);
+        let pool_bytes = self.0.as_ref().map_or(usize::MAX, |it| it.pool.size());
         (pool_bytes / 8 * 7).min(u32::MAX as usize)
     }
 
@@ -140,7 +146,7 @@ impl ConnectionMemory {
     /// Reserves memory that will hardly be needed, if most of the pool is unused.
     pub fn spare(&self, bytes: usize) -> Option<ResponseMemory> {
         let pool = &self.0.as_ref()?.pool;
-        (pool.fits(bytes.saturating_add(pool.size / 2))).then(|| self.response(bytes))
+        (pool.fits(bytes.saturating_add(pool.size() / 2))).then(|| self.response(bytes))
     }
 
     /// Waits for the memory of a response. A wait counts as the event `delay`.

@@ -71,14 +71,26 @@ impl Backlog {
     }
 
     /// Reads the previous values of the events with these revisions. Those beyond the limit are left
-    /// for a later call.
+    /// for a later call. If even the first revision exceeds it, its values stay unread, and the
+    /// watchers that need them fall behind.
     pub fn read_previous(&mut self, wanted: &[Revision], limits: PreviousLimits) {
         let lookups: Vec<_> = self
             .events()
             .filter(|(_, event)| wanted.binary_search(&event.revision).is_ok())
             .collect();
         let revisions = lookups.iter().map(|(_, event)| event.revision);
-        self.read_ahead = revisions.zip(previous::read(&lookups, limits)).collect();
+        let mut found = previous::read(&lookups, limits);
+        let in_first =
+            lookups.partition_point(|(_, it)| it.revision.main == lookups[0].1.revision.main);
+        if found.len() < in_first {
+            found = vec![Encodings::default(); in_first];
+        }
+        self.read_ahead = revisions.zip(found).collect();
+    }
+
+    /// Whether there are so many events that their encoding takes megabytes.
+    pub fn is_large(&self) -> bool {
+        self.events > 16 * EVENTS_MAX
     }
 
     /// Each event, with the state after its item.

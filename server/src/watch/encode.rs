@@ -22,7 +22,7 @@ use sternpost_storage::{Event, ReadView};
 const EVENTS_FIELD: u32 = 11;
 
 /// The approximate memory of a [`Part`], without its events.
-const PART_BYTES: usize = 160;
+pub const PART_BYTES: usize = 160;
 
 /// Why an event can't be encoded with its previous value.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,8 @@ impl Encodings {
         encoded.map(Bytes::len).sum()
     }
 
-    fn get(&mut self, event: &Event, prev_kv: bool) -> Result<Bytes, MissingPrevious> {
+    /// The encoded event, with or without its previous value.
+    pub fn get(&mut self, event: &Event, prev_kv: bool) -> Result<Bytes, MissingPrevious> {
         if prev_kv && event.previous.is_some() {
             let encoded = self.with_previous.clone();
             return encoded.unwrap_or(Err(MissingPrevious::Unread));
@@ -150,8 +151,7 @@ impl<'a> EventBatch<'a> {
         let mut encoded = Vec::with_capacity(hits.len());
         for hit in hits.iter().map(|hit| *hit as usize) {
             let event = self.events[hit];
-            let is_delete = event.is_delete();
-            if (is_delete && form.skip_deletes) || (!is_delete && form.skip_puts) {
+            if !form.includes(event) {
                 continue;
             }
             encoded.push(EncodedEvent {

@@ -9,11 +9,12 @@
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history, and
 //! then the previous values that the watchers need. These reads run on a [`ReadThread`], never on the
 //! hub's own thread. The previous values of new events have a second such thread, so that turns
-//! don't delay them.
+//! don't delay them. Only a few hubs read at a time, so that their number doesn't multiply memory.
 
 use super::{
     backlog::{Backlog, ReadAhead},
     delivery::{Counts, Delivery},
+    large::{LargeResponses, LargeRevision, Outcomes, SHARED_BYTES_MIN},
     limits::Limits,
     memory::QueueMemory,
     previous::PreviousLimits,
@@ -29,7 +30,7 @@ use sternpost_raft::{FeedItem, FeedReader, Leadership, RaftNode};
 use sternpost_storage::{ReadError, ReadView};
 use tokio::{
     runtime::{Handle, Id as RuntimeId},
-    sync::{Notify, Semaphore, watch::Receiver},
+    sync::{Notify, Semaphore, SemaphorePermit, watch::Receiver},
     task::yield_now,
     time::{Instant, sleep, sleep_until},
 };
@@ -77,8 +78,15 @@ pub struct Hubs {
     node: RaftNode,
     metrics: Metrics,
     options: HubOptions,
-    memory: QueueMemory,
+    shared: Arc<Shared>,
     by_runtime: Mutex<HashMap<RuntimeId, Arc<Hub>>>,
+}
+
+/// What all hubs share.
+struct Shared {
+    pool: Arc<MemoryPool>,
+    memory: QueueMemory,
+    large: LargeResponses,
 }
 
 impl Hubs {
@@ -89,11 +97,17 @@ impl Hubs {
         options: HubOptions,
         pool: &Arc<MemoryPool>,
     ) -> Self {
+        let memory = QueueMemory::new(pool);
+        let shared = Shared {
+            pool: pool.clone(),
+            large: LargeResponses::new(memory.clone(), options.fragment_bytes),
+            memory,
+        };
         Self {
             node,
             metrics,
             options,
-            memory: QueueMemory::new(pool),
+            shared: Arc::new(shared),
             by_runtime: Mutex::default(),
         }
     }
@@ -108,7 +122,7 @@ impl Hubs {
                 self.node.clone(),
                 self.metrics.clone(),
                 self.options,
-                self.memory.clone(),
+                self.shared.clone(),
             ));
             runtime.spawn(hub.clone().run());
             hub
@@ -122,6 +136,7 @@ pub struct Hub {
     node: RaftNode,
     metrics: Metrics,
     options: HubOptions,
+    shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
     history_wanted: Notify,
     /// Has one permit, which a short turn holds; see [`LAST_TURN_REVISIONS`].
@@ -136,15 +151,16 @@ struct State {
 }
 
 impl Hub {
-    fn new(node: RaftNode, metrics: Metrics, options: HubOptions, memory: QueueMemory) -> Self {
+    fn new(node: RaftNode, metrics: Metrics, options: HubOptions, shared: Arc<Shared>) -> Self {
         let state = State {
-            delivery: Delivery::new(Limits::new(options.fragment_bytes), memory),
+            delivery: Delivery::new(Limits::new(options.fragment_bytes), shared.memory.clone()),
             reported: Counts::default(),
         };
         Self {
             node,
             metrics,
             options,
+            shared,
             state: Arc::new(Mutex::new(state)),
             history_wanted: Notify::new(),
             last_turn: Semaphore::new(1),
@@ -237,7 +253,8 @@ impl Hub {
             backlog.push(item);
             let mut begun = Instant::now();
             while backlog.fill(|| feed.try_next()) {
-                backlog = self.read_ahead(backlog, &mut reader).await;
+                let _memory;
+                (backlog, _memory) = self.read_ahead(backlog, &mut reader).await;
                 while !backlog.is_empty() {
                     drop(self.last_turn.acquire().await);
                     if !backlog.deliver(|item, read_ahead| self.deliver(item, read_ahead)) {
@@ -252,16 +269,22 @@ impl Hub {
         }
     }
 
-    async fn read_ahead(&self, mut backlog: Backlog, reader: &mut ReadThread) -> Backlog {
+    /// Also returns a permit for the delivery, if that may take megabytes outside of the pool.
+    async fn read_ahead(
+        &self,
+        mut backlog: Backlog,
+        reader: &mut ReadThread,
+    ) -> (Backlog, Option<SemaphorePermit<'_>>) {
         let wanted = self.with(|delivery| delivery.read_ahead_wanted(&backlog));
-        if wanted.is_empty() {
-            return backlog;
+        if wanted.is_empty() && !backlog.is_large() {
+            return (backlog, None);
         }
+        let memory = self.shared.pool.deliveries.acquire().await.ok();
         let read = move || {
             backlog.read_previous(&wanted, PREVIOUS_LIMITS);
             backlog
         };
-        reader.run(read).await
+        (reader.run(read).await, memory)
     }
 
     /// Returns false if more previous values have to be read ahead.
@@ -303,6 +326,8 @@ impl Hub {
     }
 
     async fn take_turn(&self, reader: &mut ReadThread) -> Result<(), ReadError> {
+        // First, because a delivery holds its own such permit while it waits for `last_turn`.
+        let memory = self.shared.pool.turns.acquire().await;
         let permit = self.last_turn.acquire().await;
         let view = self.node.reads().view();
         let Some(from) = self.with(|delivery| {
@@ -311,7 +336,7 @@ impl Hub {
         }) else {
             return Ok(());
         };
-        let _permit = (view.revision() - from < LAST_TURN_REVISIONS).then_some(permit);
+        let permit = (view.revision() - from < LAST_TURN_REVISIONS).then_some(permit);
         if self.skip_quiet(reader, &view, from).await? {
             return Ok(());
         }
@@ -325,13 +350,67 @@ impl Hub {
             };
             turn = reader.run(read).await;
         }
-        // Permissions may have changed, and revisions may have been compacted, during the reads.
+        if turn.is_too_large {
+            let large = LargeRevision {
+                view: turn.view.clone(),
+                revision: from,
+                previous: PREVIOUS_LIMITS,
+            };
+            drop((permit, turn));
+            return self.serve_large(reader, large, memory.ok()).await;
+        }
+        self.after_reading(&turn.view, |delivery| delivery.catch_up(&turn));
+        Ok(())
+    }
+
+    /// Permissions may have changed, and revisions may have been compacted, during reads of `view`.
+    fn after_reading(&self, view: &ReadView, deliver: impl FnOnce(&mut Delivery)) {
         let compacted = self.node.reads().view().compact_revision();
         self.with(|delivery| {
-            self.check_permissions(delivery, &turn.view);
+            self.check_permissions(delivery, view);
             delivery.cancel_compacted(compacted);
-            delivery.catch_up(&turn);
+            deliver(delivery);
         });
+    }
+
+    /// Serves the watchers that wait for a large revision, first those that have no events in it.
+    async fn serve_large(
+        &self,
+        reader: &mut ReadThread,
+        large: LargeRevision,
+        memory: Option<SemaphorePermit<'_>>,
+    ) -> Result<(), ReadError> {
+        let audiences = self.with(|delivery| delivery.audiences(large.revision));
+        let source = large.clone();
+        let located = reader.run(move || source.locate(audiences)).await?;
+        drop(memory);
+        let deliver = |outcomes: Outcomes| {
+            self.after_reading(&large.view, |it| {
+                it.catch_up_large(large.revision, &outcomes)
+            });
+        };
+        let unaffected = located.iter().filter(|(_, subs)| subs.is_none());
+        deliver(
+            unaffected
+                .map(|(it, _)| (it.clone(), Ok(Vec::new())))
+                .collect(),
+        );
+        // Each delivery visits all waiting watchers, so small responses are delivered together.
+        let (mut outcomes, mut bytes) = (Outcomes::new(), 0);
+        for (audience, subs) in located {
+            let Some(subs) = subs else { continue };
+            let outcome = (self.shared.large)
+                .get(reader, &large, &audience, subs)
+                .await?;
+            let parts = outcome.iter().flatten();
+            bytes += parts.map(|part| part.encoded.len()).sum::<usize>();
+            outcomes.insert(audience, outcome);
+            if bytes >= SHARED_BYTES_MIN {
+                deliver(std::mem::take(&mut outcomes));
+                bytes = 0;
+            }
+        }
+        deliver(outcomes);
         Ok(())
     }
 

@@ -5,12 +5,16 @@
 //! are queued, and are then read from the history again. Queued and unsent events may each hold the
 //! pool's margin even while memory is short, so that watches go on.
 
-use crate::memory::{ConnectionMemory, MemoryPool, MemoryReservation, Use};
+use crate::{
+    error::ApiError,
+    memory::{ConnectionMemory, MemoryPool, MemoryReservation, ResponseMemory, Use},
+};
 use bytes::Bytes;
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
+use sternpost_metrics::AdmissionEvent;
 
 /// Responses up to this size are always sent. A stream is charged as much for its call.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
@@ -51,10 +55,27 @@ impl QueueMemory {
     /// Charges `encoded` to the pool until its last clone is dropped, and to the queues until the
     /// charge is dropped. The charge also covers `overhead` more bytes.
     pub fn charge_events(&self, encoded: Bytes, overhead: usize) -> (Bytes, QueueCharge) {
-        let mut charge = self.charge(overhead);
-        charge.bytes += encoded.len() as u64;
-        self.queued.fetch_add(encoded.len() as u64, Relaxed);
+        let charge = self.charge_attached(encoded.len(), overhead);
         (self.account.attach(encoded), charge)
+    }
+
+    /// Like [`Self::charge_events`], for bytes that the pool counts already.
+    pub fn charge_attached(&self, bytes: usize, overhead: usize) -> QueueCharge {
+        let mut charge = self.charge(overhead);
+        charge.bytes += bytes as u64;
+        self.queued.fetch_add(bytes as u64, Relaxed);
+        charge
+    }
+
+    /// The size of the largest response that the pool can hold.
+    pub fn response_max(&self) -> usize {
+        self.account.response_max()
+    }
+
+    /// Waits until the pool has room for a large response.
+    pub async fn reserve(&self, bytes: usize) -> Result<ResponseMemory, ApiError> {
+        let delay = AdmissionEvent::MemoryAwaited;
+        self.account.reserve(bytes, delay).await
     }
 
     /// The bytes that the queues hold.

@@ -10,14 +10,15 @@
 //! Every watcher receives every event of its keys, beginning at its start revision. The events
 //! arrive in order and exactly once, and all events of a revision arrive together. A watcher is
 //! behind if it starts in the past or if its stream's queue fills up. It is then served from the
-//! history, one [`turn`] at a time, until it has caught up. Neither the apply thread nor a hub ever
-//! waits for a client.
+//! history, one [`turn`] at a time, until it has caught up. A revision that is too [`large`] for a
+//! turn is read in parts. Neither the apply thread nor a hub ever waits for a client.
 
 mod backlog;
 pub mod delivery;
 mod encode;
 pub mod hub;
 mod intervals;
+mod large;
 mod limits;
 mod memory;
 pub mod permission;

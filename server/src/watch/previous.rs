@@ -7,6 +7,9 @@ use super::encode::Encodings;
 use parking_lot::Mutex;
 use sternpost_storage::{Event, ReadView, read_on_threads};
 
+/// A call ends at this size even in the middle of a revision, unless its own limit is higher.
+const REVISION_BYTES_MAX: usize = 4 << 20;
+
 /// The limits of one call of [`read`].
 #[derive(Clone, Copy, Debug)]
 pub struct PreviousLimits {
@@ -30,7 +33,7 @@ struct Progress {
 }
 
 /// Encodes events, which are sorted by revision, with their previous values. If the limit is
-/// reached, the result ends after an earlier revision than the last.
+/// reached, the result ends after an earlier revision than the last, or inside a large one.
 pub fn read(lookups: &[Lookup<'_>], limits: PreviousLimits) -> Vec<Encodings> {
     let progress = Mutex::default();
     let read = || read_share(lookups, &progress, limits.bytes);
@@ -56,7 +59,8 @@ fn read_share(
         let Some((view, event)) = lookups.get(index) else {
             return found;
         };
-        if progress.bytes >= bytes_max && index > 0 && revision(index) > revision(index - 1) {
+        let is_next = index > 0 && revision(index) > revision(index - 1);
+        if progress.bytes >= bytes_max && (is_next || progress.bytes >= REVISION_BYTES_MAX) {
             return found;
         }
         progress.taken += 1;

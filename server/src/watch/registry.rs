@@ -18,7 +18,10 @@ use super::{
 };
 use bytes::Bytes;
 use slab::Slab;
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::Range,
+};
 use sternpost_storage::Event;
 
 /// The key of a watcher in this registry.
@@ -27,7 +30,7 @@ pub type WatcherKey = u32;
 pub type GroupKey = u32;
 
 /// The keys that a watcher watches.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Selector {
     /// One key.
     Key(Bytes),
@@ -60,6 +63,20 @@ impl Selector {
         }
     }
 
+    /// Whether the key is selected.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Key(only) => only == key,
+            Self::Range(first, end) => &first[..] <= key && end.is_after(key),
+        }
+    }
+
+    /// The positions of the selected items in a list of indexes that is sorted by `key`.
+    pub fn positions<'k>(&self, sorted: &[u32], key: impl Fn(u32) -> &'k [u8]) -> Range<usize> {
+        let start = sorted.partition_point(|item| key(*item) < self.span().0);
+        start..start + sorted[start..].partition_point(|item| self.contains(key(*item)))
+    }
+
     /// The size of the key and the range end.
     pub fn bytes(&self) -> usize {
         let (key, range_end) = self.span();
@@ -69,7 +86,7 @@ impl Selector {
 
 /// The requested form of the events. Within a group, watchers with the same form share the encoded
 /// bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Form {
     /// Whether to include the previous key-value pair.
     pub prev_kv: bool,
@@ -79,6 +96,16 @@ pub struct Form {
     pub skip_deletes: bool,
     /// Whether to split large responses.
     pub fragment: bool,
+}
+
+impl Form {
+    /// Whether the filters let an event pass.
+    pub fn includes(self, event: &Event) -> bool {
+        match event.is_delete() {
+            true => !self.skip_deletes,
+            false => !self.skip_puts,
+        }
+    }
 }
 
 /// A watch.

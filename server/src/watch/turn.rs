@@ -11,7 +11,7 @@ use super::{
 use std::{ops::Range, sync::Arc};
 use sternpost_storage::{Event, ReadError, ReadView};
 
-/// The limits of a turn. It exceeds them only to complete a revision.
+/// The limits of a turn. It exceeds them only to complete a revision of a few megabytes.
 #[derive(Clone, Copy, Debug)]
 pub struct TurnLimits {
     /// The number of revisions.
@@ -31,6 +31,8 @@ pub struct HistoryTurn {
     pub from: i64,
     /// The last revision.
     pub to: i64,
+    /// Whether the revision `from` is too large for a turn, which is then empty.
+    pub is_too_large: bool,
     /// The state that the events were read from.
     pub view: Arc<ReadView>,
     limits: TurnLimits,
@@ -44,13 +46,18 @@ impl HistoryTurn {
     /// Reads the events that start at revision `from`.
     pub fn read(view: Arc<ReadView>, from: i64, limits: TurnLimits) -> Result<Self, ReadError> {
         let history = view.history(from, limits.revisions, limits.bytes)?;
-        let to = history.last().map_or(view.revision(), |last| last.revision);
+        let (to, is_too_large) = match history.last() {
+            Some(large) if large.events.is_empty() => (large.revision - 1, large.revision == from),
+            Some(last) => (last.revision, false),
+            None => (view.revision(), false),
+        };
         let events: Vec<_> = history.into_iter().flat_map(|it| it.events).collect();
         let mut by_key: Vec<u32> = (0..).take(events.len()).collect();
         by_key.sort_by_key(|index| &events[*index as usize].key);
         Ok(Self {
             from,
             to,
+            is_too_large,
             view,
             limits,
             encodings: vec![Encodings::default(); events.len()],
@@ -61,14 +68,7 @@ impl HistoryTurn {
 
     /// Finds the events of the keys that `selector` selects.
     pub fn matches(&self, selector: &Selector) -> Matches {
-        let key = |index: &u32| &self.events[*index as usize].key;
-        let (Selector::Key(first) | Selector::Range(first, _)) = selector;
-        let start = self.by_key.partition_point(|index| key(index) < first);
-        let count = self.by_key[start..].partition_point(|index| match selector {
-            Selector::Key(only) => key(index) == only,
-            Selector::Range(_, end) => end.is_after(key(index)),
-        });
-        start..start + count
+        selector.positions(&self.by_key, |index| &self.events[index as usize].key[..])
     }
 
     /// The indexes of the events in any of `matches`, in ascending order.
@@ -105,7 +105,7 @@ impl HistoryTurn {
         let kept = self
             .events
             .partition_point(|it| it.revision.main <= revision);
-        self.to = revision;
+        (self.to, self.is_too_large) = (revision, revision < self.from);
         self.events.truncate(kept);
         self.encodings.truncate(kept);
         self.by_key.retain(|index| (*index as usize) < kept);

@@ -6,13 +6,17 @@
 
 use super::{Delivery, SessionKey, events::Memo};
 use crate::watch::{
+    large::{Audience, Outcomes},
     queue::Origin,
     registry::{Selector, Watch, WatcherKey},
     response::Notice,
     session::End,
     turn::{HistoryTurn, Matches},
 };
-use std::{collections::HashMap, ops::Range};
+use std::{
+    collections::{HashMap, HashSet},
+    ops::Range,
+};
 
 /// More watchers than this don't skip revisions, because they would no longer share their turns.
 const SKIPPING_WATCHERS_MAX: usize = 16;
@@ -96,7 +100,7 @@ impl Delivery {
     pub fn catch_up(&mut self, turn: &HistoryTurn) {
         let mut batch = turn.batch();
         let mut shared: HashMap<Matches, (Vec<u32>, Memo)> = HashMap::new();
-        for key in self.take_due(turn) {
+        for key in self.take_due(turn.from, turn.to) {
             let watch = &self.registry.get(key).watch;
             let matches = turn.matches(&watch.selector);
             if !matches.is_empty() {
@@ -114,16 +118,60 @@ impl Delivery {
                     Some(parts) => self.send(&[recipient], parts, Origin::History),
                 }
             }
-            self.registry.advance(key, turn.to + 1);
-            if turn.to >= self.matched {
-                self.registry.set_synced(key);
+            self.complete(key, turn.to);
+        }
+    }
+
+    /// The distinct keys and forms of the watchers that wait for a large revision.
+    pub fn audiences(&mut self, revision: i64) -> Vec<Audience> {
+        let due = self.take_due(revision, revision);
+        let distinct: HashSet<_> = due.into_iter().map(|key| self.audience(key)).collect();
+        distinct.into_iter().collect()
+    }
+
+    fn audience(&self, key: WatcherKey) -> Audience {
+        let watch = &self.registry.get(key).watch;
+        (watch.selector.clone(), watch.form)
+    }
+
+    /// Delivers a large revision to the watchers of these audiences, or cancels them.
+    pub fn catch_up_large(&mut self, revision: i64, outcomes: &Outcomes) {
+        for key in self.registry.catching_up_in(revision, revision) {
+            let recipient = self.registry.recipient(key);
+            match outcomes.get(&self.audience(key)) {
+                None => {}
+                Some(Ok(parts)) if parts.is_empty() => self.complete(key, revision),
+                Some(Ok(parts)) if self.has_space(recipient.session, Origin::History) => {
+                    self.send(&[recipient], parts, Origin::History);
+                    self.complete(key, revision);
+                }
+                Some(Ok(_)) => self.stall(key),
+                Some(Err(refusal)) => {
+                    self.remove_watch(recipient.session, recipient.id);
+                    let notice = Notice {
+                        revision: revision - 1,
+                        watch_id: recipient.id,
+                        canceled: true,
+                        cancel_reason: refusal.text().into(),
+                        ..Notice::default()
+                    };
+                    self.notify(recipient.session, notice);
+                }
             }
         }
     }
 
+    /// Records that a watcher's queue has all its events up to `revision`.
+    fn complete(&mut self, key: WatcherKey, revision: i64) {
+        self.registry.advance(key, revision + 1);
+        if revision >= self.matched {
+            self.registry.set_synced(key);
+        }
+    }
+
     /// Returns the watchers that a turn serves, and stalls those whose queues are full.
-    fn take_due(&mut self, turn: &HistoryTurn) -> Vec<WatcherKey> {
-        let mut due = self.registry.catching_up_in(turn.from, turn.to);
+    fn take_due(&mut self, from: i64, to: i64) -> Vec<WatcherKey> {
+        let mut due = self.registry.catching_up_in(from, to);
         due.retain(|key| {
             let accepts = self.accepts_turn(self.registry.get(*key).watch.session);
             if !accepts {

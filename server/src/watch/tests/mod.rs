@@ -5,6 +5,7 @@ mod backpressure;
 mod catch_up;
 mod golden;
 mod interleavings;
+mod large;
 mod read_ahead;
 
 use super::{
