@@ -3,7 +3,14 @@
 
 #![expect(unsafe_code, reason = "jemalloc has only a C interface")]
 
-use std::{env, ptr::null_mut};
+use rustix::mm::{Advice, MlockFlags, madvise, mlock_with, munlock};
+use std::{
+    env,
+    ffi::{c_uint, c_void},
+    hint::black_box,
+    ptr::{from_mut, null_mut},
+};
+use tikv_jemalloc_sys::{extent_hooks_t, mallctl};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -15,6 +22,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static MALLOC_CONF: &[u8; 71] =
     b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:4\0\0";
 const ARENAS: usize = 4;
+/// jemalloc's default `oversize_threshold`.
+const OVERSIZE_BYTES: usize = 8 << 20;
 const DECAY_MS_MAX: u64 = 1000;
 
 /// Freed memory is kept for a millisecond for each of these bytes of the memory limit.
@@ -41,12 +50,79 @@ pub fn fit_into(limit_bytes: u64) {
     let mut decay_ms = (limit_bytes / BYTES_PER_DECAY_MS).min(DECAY_MS_MAX) as isize;
     let existing = (0..ARENAS).map(|number| format!("arena.{number}"));
     for arena in ["arenas".to_owned()].into_iter().chain(existing) {
-        let name = format!("{arena}.dirty_decay_ms\0");
-        let (value, size) = ((&raw mut decay_ms).cast(), size_of::<isize>());
-        // SAFETY: the name ends in a zero byte, and the setting has the type `ssize_t`. The call fails
-        // for an arena that doesn't exist yet, which later takes the setting of `arenas`.
+        // SAFETY: the setting has the type `ssize_t`. The call fails for an arena that doesn't exist
+        // yet, which later takes the setting of `arenas`.
         unsafe {
-            tikv_jemalloc_sys::mallctl(name.as_ptr().cast(), null_mut(), null_mut(), value, size)
+            control(
+                &format!("{arena}.dirty_decay_ms"),
+                None,
+                Some(&mut decay_ms),
+            )
         };
     }
+}
+
+/// Makes jemalloc return freed pages although they are locked, which `madvise` alone refuses.
+pub fn return_locked_pages() {
+    // The arena for the largest allocations follows the others, and exists only after its first use.
+    drop(black_box(Vec::<u8>::with_capacity(OVERSIZE_BYTES)));
+    let mut default: *mut extent_hooks_t = null_mut();
+    // SAFETY: the setting is a pointer to hooks, which must live as long as the process. The new
+    // hooks manage the same memory in the same way as the default ones.
+    unsafe {
+        control("arena.0.extent_hooks", Some(&mut default), None);
+        let Some(&default) = default.as_ref() else {
+            return;
+        };
+        let mut hooks = Box::into_raw(Box::new(extent_hooks_t {
+            purge_forced: Some(purge_locked),
+            ..default
+        }));
+        for arena in 0..=ARENAS {
+            control(
+                &format!("arena.{arena}.extent_hooks"),
+                None,
+                Some(&mut hooks),
+            );
+        }
+    }
+}
+
+/// Frees pages, and locks them again for their next use. Returns whether that has failed.
+unsafe extern "C" fn purge_locked(
+    _: *mut extent_hooks_t,
+    extent: *mut c_void,
+    _: usize,
+    offset: usize,
+    bytes: usize,
+    _: c_uint,
+) -> bool {
+    // SAFETY: jemalloc passes mapped pages whose content it no longer needs.
+    unsafe {
+        let pages = extent.byte_add(offset);
+        let freed =
+            munlock(pages, bytes).and_then(|()| madvise(pages, bytes, Advice::LinuxDontNeed));
+        let _ = mlock_with(pages, bytes, MlockFlags::ONFAULT);
+        freed.is_err()
+    }
+}
+
+/// Reads or changes a setting of jemalloc. A failure changes nothing.
+///
+/// # Safety
+/// The setting must have the type `T`, and `new` must be a valid value for it.
+unsafe fn control<T>(name: &str, old: Option<&mut T>, new: Option<&mut T>) {
+    let (name, mut old_bytes) = (format!("{name}\0"), size_of::<T>());
+    let new_bytes = new.as_ref().map_or(0, |_| size_of::<T>());
+    let [old, new] = [old, new].map(|it| it.map_or(null_mut(), |it| from_mut(it).cast()));
+    // SAFETY: see above, and the name ends in a zero byte.
+    unsafe {
+        mallctl(
+            name.as_ptr().cast(),
+            old,
+            &raw mut old_bytes,
+            new,
+            new_bytes,
+        )
+    };
 }

@@ -68,6 +68,10 @@ families! {
         build: gauges("sternpost_build_info", &["version"]);
         /// 1 if this member can't write, because a disk is full or doesn't respond.
         is_stuck: gauge("sternpost_member_stuck");
+        /// The memory that each cache, the memtables, the queue of events and the pool hold.
+        memory: gauges("sternpost_memory_bytes", &["part"]);
+        /// The memory limit that the caches and the pool are sized for.
+        memory_limit: gauge("sternpost_memory_limit_bytes");
         /// Lines of the audit log that were dropped, because the log's disk was full or too slow.
         audit_lost_lines: counter("sternpost_audit_lost_lines_total");
         /// How much of each quota set with `sternpost limit` is used, in percent.

@@ -67,6 +67,11 @@ impl FairQueue {
         })))
     }
 
+    /// Changes the upper bound of the window.
+    pub fn limit(&self, weight_max: u64) {
+        self.0.lock().window.limit(weight_max);
+    }
+
     /// The weight of all slots.
     pub fn used(&self) -> u64 {
         let state = self.0.lock();

@@ -199,7 +199,7 @@ impl Charge {
             return Ok(());
         }
         let path = [Arc::as_ptr(&rate) as u64, flow.client, flow.lane];
-        let Some(_place) = rates.join(path, weight, member.config.memory().pool / 2) else {
+        let Some(_place) = rates.join(path, weight, member.memory_shares().pool / 2) else {
             AdmissionEvent::RateRefused.count();
             return Err(ApiError::RequestTooManyRequests);
         };

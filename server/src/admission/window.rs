@@ -39,6 +39,12 @@ impl Window {
         Self::between(size, size)
     }
 
+    pub(super) fn limit(&mut self, max: u64) {
+        let min = *self.bounds.start();
+        self.bounds = min..=max.max(min);
+        self.size = self.size.min(*self.bounds.end());
+    }
+
     pub(super) fn size(&self) -> u64 {
         self.size
     }

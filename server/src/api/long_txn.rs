@@ -85,7 +85,7 @@ pub async fn answer(
 
 /// Returns the memory that the decoded transaction and its equally large response need, or refuses it.
 fn admit(member: &Member, actor: &Actor, encoded: &[u8]) -> Result<usize, ApiError> {
-    let bytes_max = member.config.memory().transaction as usize;
+    let bytes_max = member.memory_shares().transaction as usize;
     let bytes = decoded_txn_bytes(encoded, bytes_max);
     let refusal = if bytes > bytes_max {
         ApiError::TooManyOps

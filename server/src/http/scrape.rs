@@ -117,6 +117,7 @@ fn update_gauges(services: &Services) {
     }
     member.usage.iter().for_each(|usage| usage.update_gauges());
     mirror_members(services);
+    mirror_memory(services);
     server.prefix_quotas.reset();
     for (rule, used) in view.limits().quotas() {
         let percent = used.saturating_mul(100).checked_div(rule.limit);
@@ -141,6 +142,17 @@ fn update_gauges(services: &Services) {
         .set(signed(sizes.pinned_views));
     mvcc.current_copy_size.set(signed(sizes.current_copy_bytes));
     mvcc.disk_size.set(signed(sizes.disk_bytes));
+}
+
+fn mirror_memory(services: &Services) {
+    let (member, server) = (&services.member, &services.member.metrics.server);
+    let pool = ("pool", member.memory.used() as u64);
+    for (part, bytes) in member.node.memory_use().into_iter().chain([pool]) {
+        server.memory.with_label_values(&[part]).set(signed(bytes));
+    }
+    server
+        .memory_limit
+        .set(signed(member.memory_shares().limit));
 }
 
 /// Updates the gauges for each member.

@@ -11,6 +11,7 @@
 
 mod check;
 mod join;
+mod memory_limit;
 mod node;
 mod report;
 mod signals;
@@ -118,9 +119,6 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
 
 /// Fills in the defaults that depend on this host.
 fn with_host(mut config: Config) -> anyhow::Result<Config> {
-    if config.sternpost_memory_limit == 0 {
-        config.sternpost_memory_limit = sternpost_process::memory::available_bytes().unwrap_or(0);
-    }
     if !config.sternpost_join.is_empty() {
         sternpost_autojoin::complete(&mut config, default_host())?;
         restart::resume(&mut config);
@@ -176,13 +174,14 @@ fn lock_memory(config: &Config) -> anyhow::Result<()> {
     if !config.memory_mlock {
         return Ok(());
     }
+    allocator::return_locked_pages();
     mlockall(Flags::CURRENT | Flags::FUTURE | Flags::ONFAULT).map_err(|error| {
         anyhow!("--memory-mlock: {error}: raise the locked memory limit (ulimit -l, LimitMEMLOCK=), or omit the flag")
     })
 }
 
 /// Runs the server until it ends, and returns the reason.
-fn serve(config: Config) -> anyhow::Result<ExitReason> {
+fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     let tls = Tls::open(&config)?;
     let tokens = Tokens::load(&config)?;
     BackupPlan::new(&config)?;
@@ -190,8 +189,7 @@ fn serve(config: Config) -> anyhow::Result<ExitReason> {
     let metrics = Metrics::new(config.metrics);
     let audit = open_audit_log(&config, &metrics)?;
     tls.expiries.iter().for_each(|gauge| metrics.add(gauge));
-    tracing::info!(bytes = config.memory().limit, "memory limit");
-    allocator::fit_into(config.memory().limit);
+    memory_limit::detect(&mut config);
     let join = AutoJoin::new(&config, &metrics);
     let routes = join.as_ref().map(|join| join.routes.clone());
     let peers = node::Peers::new(&config, &metrics, &tls, routes);
@@ -345,6 +343,7 @@ async fn run_member(
     let member = &services.member;
     let mut transport = Transport::start(Limits::new(&member.config), member.memory.clone())?;
     let mut peers = PeerListeners::on(member.node.peer_runtime(), Limits::new(&member.config));
+    services.spawn(memory_limit::follow(services.clone()));
     if let Some(supervisor) = supervisor.clone() {
         services.spawn(supervisor.run());
     }

@@ -62,6 +62,11 @@ impl WriteAdmission {
         }
     }
 
+    /// Sizes the queue for another share of the memory limit.
+    pub fn resize(&self, bytes: u64) {
+        self.writes.limit(WRITES_MAX.min(bytes));
+    }
+
     /// The weight of the writes that have a slot.
     #[cfg(test)]
     pub fn weight_in_flight(&self) -> u64 {
