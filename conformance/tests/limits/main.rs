@@ -9,6 +9,7 @@ mod memory;
 mod priority;
 mod readers;
 mod slow_follower;
+mod soak;
 mod space_cycle;
 mod watch_reads;
 mod watchers;

@@ -1,8 +1,9 @@
 //! Three members stay below their memory limit under every kind of request at the largest sizes, with
 //! clients that stall, cancel or time out, with a slow peer, and during a replay.
 //!
-//! Odd seeds have a limit of 256 MiB, and even seeds one of 500 MiB.
+//! Odd seeds have a limit of 256 MiB, and even seeds one of 500 MiB. Every third has 32 cores.
 
+use super::cores::ManyCores;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all};
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
@@ -189,10 +190,17 @@ fn check(cluster: &Cluster, limit_mib: u32, when: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_stays_below_its_limit() {
+    let cores = ManyCores::build();
     for seed in seeds("1", "1-6") {
+        let environment = if seed % 3 == 0 {
+            cores.environment()
+        } else {
+            Vec::new()
+        };
         let limit_mib = if seed % 2 == 1 { 256 } else { 500 };
         let plan = Plan::new(Kind::Sternpost, 3)
             .without_fsync()
+            .environment(environment)
             .flag("--election-timeout=5000");
         let mut cluster = plan
             .flag(&format!("--sternpost-memory-limit={limit_mib}MiB"))

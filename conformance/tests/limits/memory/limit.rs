@@ -1,8 +1,9 @@
 //! `--sternpost-memory-limit` holds under slow lists, watches and puts, and every request completes.
 //!
-//! The full size adds a limit of 1 GiB, makes the lists longer, and sends an event of each size to
-//! every watch.
+//! The full size adds a limit of 1 GiB and a run with 32 cores, makes the lists longer, and sends an
+//! event of each size to every watch.
 
+use super::cores::ManyCores;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body_util::BodyExt as _;
@@ -25,12 +26,18 @@ const WRITERS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_limit_holds_and_every_request_completes() {
-    let limits_mib: &[u32] = size(&[256][..], &[256, 1024]);
+    let cores = ManyCores::build();
+    let hosts = [
+        (256_u32, Vec::new()),
+        (256, cores.environment()),
+        (1024, Vec::new()),
+    ];
     let (list_bytes, put_bytes) = (size(7_000_000, 30_000_000), size(60_000_000, usize::MAX));
-    for limit_mib in limits_mib {
+    for (limit_mib, environment) in &hosts[..size(1, 3)] {
         for value_bytes in [1000, 100_000, 1_000_000] {
             let plan = Plan::new(Kind::Sternpost).without_fsync();
             let target = plan
+                .environment(environment.clone())
                 .flag(&format!("--sternpost-memory-limit={limit_mib}MiB"))
                 .start();
             let mut value = vec![0; value_bytes];

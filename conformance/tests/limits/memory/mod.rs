@@ -1,14 +1,17 @@
 //! Memory of an idle and of a busy server.
 
 mod cluster;
+mod cores;
+mod deletions;
 mod limit;
+mod resize;
 mod streams;
 mod writes;
 
 use std::time::Duration;
 use sternpost_conformance::http2::{self, Http2Connection};
-use sternpost_conformance::target::{Kind, Plan};
-use sternpost_conformance::{usage, wait};
+use sternpost_conformance::target::{Kind, Plan, Target};
+use sternpost_conformance::{skip, usage, wait};
 
 /// Limit for the private memory of an idle server, about twice its actual usage.
 const OWN_MAX_MIB: f64 = 12.0;
@@ -33,7 +36,20 @@ async fn an_idle_server_is_small() {
 async fn under_ulimit_freed_memory_is_unmapped() {
     let limit = ["prlimit".to_owned(), format!("--data={}", 1 << 30)];
     let plan = Plan::new(Kind::Sternpost).without_fsync();
-    let target = plan.under(&limit).start();
+    responses_take_and_return_memory(&plan.under(&limit).start(), usage::mapped_data_mib).await;
+}
+
+#[tokio::test]
+async fn locked_memory_is_returned_when_it_is_freed() {
+    let plan = Plan::new(Kind::Sternpost).without_fsync();
+    match plan.flag("--memory-mlock").try_start() {
+        Ok(target) => responses_take_and_return_memory(&target, usage::rss_anon_mib).await,
+        Err(log) if log.contains("locked memory limit") => skip("memory can't be locked"),
+        Err(log) => panic!("{log}"),
+    }
+}
+
+async fn responses_take_and_return_memory(target: &Target, used_mib: fn(u32) -> f64) {
     let request = sternpost_proto::etcdserverpb::PutRequest {
         key: "k".into(),
         value: vec![b'v'; 1 << 20].into(),
@@ -41,8 +57,8 @@ async fn under_ulimit_freed_memory_is_unmapped() {
     };
     let mut kv = target.client().await.kv;
     kv.put(request).await.expect("a put is answered");
-    let before = usage::mapped_data_mib(target.pid());
-    let grown = || usage::mapped_data_mib(target.pid()) - before;
+    let before = used_mib(target.pid());
+    let grown = || used_mib(target.pid()) - before;
 
     let unread = Http2Connection::connect(target.endpoint(), &[(http2::INITIAL_WINDOW, 0)]);
     let mut unread = unread.expect("it listens");
@@ -55,5 +71,5 @@ async fn under_ulimit_freed_memory_is_unmapped() {
         (grown() > 256.0).then_some(())
     });
     drop(unread);
-    wait::until("it is unmapped", minute, || (grown() < 128.0).then_some(()));
+    wait::until("it is returned", minute, || (grown() < 128.0).then_some(()));
 }
