@@ -65,6 +65,8 @@ fn stopped_site(joins: bool) -> Site {
     let mut site = Site::new(3);
     site.joins = joins;
     site.start_all();
+    // With `--sternpost-join`, the cluster serves before the third member has joined.
+    site.members.clone().for_each(|nth| site.assert_keys(nth));
     site.write(0);
     let endpoint = site.hosts.endpoint(0);
     let save = format!("sternpost backup save --url backups --endpoints {endpoint}");
