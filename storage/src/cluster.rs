@@ -23,7 +23,7 @@ use std::{
 };
 use sternpost_proto::{
     etcdserverpb as pb,
-    internal::{Lineage, MemberRecord, StoredMembership, Timeline},
+    internal::{Lineage, MemberRecord, StoredMembership, TermSpan, Timeline},
 };
 
 /// The replicated state other than keys and leases. Cheap to clone.
@@ -55,6 +55,8 @@ pub(crate) struct ClusterState {
     pub takeover_terms: Option<TakeoverTerms>,
     /// The cluster's timeline, followed by its ancestors.
     pub lineage: Arc<[Timeline]>,
+    /// The terms of the applied entries. The newest one is as of its first entry.
+    pub terms: Arc<[TermSpan]>,
     /// The rules that limit clients and prefixes.
     pub limits: Limits,
 }
@@ -74,6 +76,7 @@ impl ClusterState {
                 get_owned(read, Family::Meta, meta::ETCD_MEMBERS)?.as_deref(),
             ),
             lineage: load_lineage(read)?.into(),
+            terms: crate::terms::load(read)?.into(),
             limits: Limits::load(read)?,
             ..Self::default()
         };

@@ -42,6 +42,7 @@ mod schema;
 pub mod snapshot;
 mod span;
 pub mod state_machine;
+mod terms;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod volume;

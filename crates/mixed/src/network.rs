@@ -14,8 +14,8 @@ use sternpost_config::{Config, join_urls};
 use sternpost_datadir::takeover::{ModeFile, StoredMode};
 use sternpost_proto::internal as pb;
 use sternpost_raft::peer::{
-    Call, Caller, Dial, GrpcTransport, Incoming, NoTransport, OriginCheck, PeerChannel, PeerError,
-    Route, Transport,
+    Call, Caller, Dial, GrpcTransport, Guard, Incoming, NoTransport, PeerChannel, PeerError, Route,
+    Transport,
 };
 use sternpost_storage::ReadHandle;
 use tokio::sync::{Notify, watch};
@@ -100,8 +100,8 @@ impl Transport for Network {
         })
     }
 
-    fn set_origin(&self, origin: Weak<OriginCheck>) {
-        self.grpc.set_origin(origin);
+    fn set_guard(&self, guard: Weak<Guard>) {
+        self.grpc.set_guard(guard);
     }
 
     fn is_mixed(&self) -> bool {

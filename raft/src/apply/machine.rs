@@ -95,7 +95,7 @@ impl Ready {
                     ready.decoded_bytes += decoded_command_bytes(data.encoded(), CHUNK_BYTES_MAX);
                 }
                 EntryPayload::EtcdChange(_) => ready.has_etcd_change = true,
-                EntryPayload::Blank | EntryPayload::Membership(_) => {}
+                EntryPayload::Blank | EntryPayload::TermStart(_) | EntryPayload::Membership(_) => {}
             }
             ready.entries.push(entry);
             ready.responders.extend(responder);

@@ -282,6 +282,7 @@ pub(crate) fn unawaited_entry(entry: &Entry) -> Result<StoredEntry, Fault> {
     };
     let payload = match &entry.payload {
         EntryPayload::Blank => StoredPayload::Blank,
+        EntryPayload::TermStart(id) => StoredPayload::TermStart(*id),
         EntryPayload::Normal(data) => match data.command() {
             Ok(command) => StoredPayload::Command(command),
             Err(error) => {

@@ -2,11 +2,9 @@
 
 use crate::{
     apply::{Feed, HousekeeperSignal},
+    guard::{ConsensusPermit, Guard},
     housekeeping::Disks,
-    peer::{
-        Acknowledgements, Candidacy, ConsensusPermit, LeaderContact, OriginCheck, Reports,
-        TakeoverCheck, Transport,
-    },
+    peer::{Candidacy, LeaderContact, Reports, Transport},
     proposals::{CompletionChannels, Forwarded},
     state::{Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
@@ -38,9 +36,7 @@ pub(crate) struct Context {
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) candidacy: Arc<Candidacy>,
-    /// The last term and entry that each other member has acknowledged.
-    pub(crate) acknowledged: Arc<Acknowledgements>,
-    pub(crate) origin: Arc<OriginCheck>,
+    pub(crate) guard: Arc<Guard>,
     pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) housekeeper_signal: HousekeeperSignal,
 }
@@ -48,12 +44,5 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn timing(&self) -> Timing {
         Timing::new(self.election_timeout)
-    }
-
-    pub(crate) fn takeover_check(&self) -> TakeoverCheck {
-        TakeoverCheck {
-            reads: self.reads.clone(),
-            permit: self.permit.clone(),
-        }
     }
 }

@@ -5,7 +5,7 @@
 //! - `batcher`: passes proposals to openraft. `forwarder`, `session`: send them to the leader if it
 //!   is another member.
 //! - `startup_check`: at startup, asks the other members whether this member's data is a stale
-//!   copy.
+//!   copy. `minority`: stops a member whose voters have another history.
 //! - `election_timer`: starts elections. `standing`: keeps the connections to the other members.
 //! - `read_rounds`: read indexes for linearizable reads.
 //! - `changer`: membership changes. `joint`: ends joint configurations.
@@ -25,6 +25,7 @@ mod handover;
 mod joint;
 mod leadership_tracker;
 mod leading;
+mod minority;
 mod preference;
 mod read_rounds;
 pub mod roster;

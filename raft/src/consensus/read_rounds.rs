@@ -7,10 +7,7 @@
 
 use crate::{
     apply::Raft,
-    peer::{
-        ConsensusPermit, PeerChannel, Peers, Purpose, ask_until_answered, current_vote,
-        read_position,
-    },
+    peer::{PeerChannel, Peers, Purpose, ask_until_answered, current_vote, read_position},
     proposals::{CompletionBatch, CompletionChannels, ReadGroup},
     status::stopped,
     types::{
@@ -46,7 +43,6 @@ pub(crate) struct ReadRounds {
     pub(crate) member: u64,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
-    pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The maximum time that a read waits.
     pub(crate) read_timeout: Duration,
@@ -188,7 +184,7 @@ impl ReadRounds {
             return Err(ReadIndexError::LeaderChanged);
         };
         // Before the startup check, the vote may be that of an older copy.
-        let vote = match self.permit.is_granted() {
+        let vote = match self.peers.guard.permit.is_granted() {
             true => current_vote(&self.raft).await.ok(),
             false => None,
         };

@@ -16,17 +16,15 @@
 //! Once every voter has answered and none remembers the acknowledgements, the longest log has all
 //! writes that still exist. So a cluster serves again after all its machines were reverted.
 //!
-//! The responses also reveal a second kind of older data, an outdated takeover: see
-//! [`TakeoverCheck`].
+//! The responses also reveal a second kind of older data, an outdated takeover. A voter with another
+//! history counts as silent.
 
 use crate::{
     apply::Raft,
-    peer::{
-        ConsensusPermit, LeaderContact, PeerChannel, Peers, Purpose, TakeoverCheck, acknowledged,
-        ask_until_answered,
-    },
+    guard::{ConsensusPermit, Refusal, acknowledged},
+    peer::{LeaderContact, PeerChannel, Peers, Purpose, ask_until_answered},
     status::stopped,
-    types::{Acknowledged, LogId, Node, Vote, codec::log_id_from_message},
+    types::{LogId, Node, Vote, codec::log_id_from_message},
     wal::LogStore,
 };
 use futures_util::future::join_all;
@@ -49,7 +47,6 @@ pub(crate) struct StartupCheck {
     pub(crate) peers: Peers,
     pub(crate) log: LogStore,
     pub(crate) permit: Arc<ConsensusPermit>,
-    pub(crate) takeover: TakeoverCheck,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) election_timeout: Duration,
     pub(crate) stop: watch::Receiver<bool>,
@@ -86,7 +83,7 @@ impl StartupCheck {
     async fn ask_all(&self) -> Option<()> {
         let mut voters = self.voters().await?;
         if let Some(refusal) = self.permit.earlier_refusal() {
-            return self.catch_up_with_all(&mut voters, &refusal).await;
+            return self.catch_up_with_all(&mut voters, refusal).await;
         }
         let begun = Instant::now();
         let limit = begun + self.peers.timing.startup_wait();
@@ -118,14 +115,14 @@ impl StartupCheck {
     }
 
     /// The check for data that is known to be an older copy.
-    async fn catch_up_with_all(&self, voters: &mut [Voter], refusal: &str) -> Option<()> {
+    async fn catch_up_with_all(&self, voters: &mut [Voter], refusal: Refusal) -> Option<()> {
         tracing::warn!("startup check: waiting until all other voters answer, because {refusal}");
         let answers = join_all(voters.iter_mut().map(|voter| self.until_log(voter))).await;
         answers.into_iter().collect::<Option<()>>()?;
         let was_asked = |id: &u64| *id == self.member || voters.iter().any(|it| it.id == *id);
         if !voters.iter().flat_map(|it| &it.listed).all(was_asked) {
             // A voter that was added after the copy was made may have the only newer log.
-            self.permit.stop(refusal.to_owned());
+            self.peers.guard.stop(refusal);
             return None;
         }
         self.adopt(voters).await?;
@@ -138,7 +135,7 @@ impl StartupCheck {
             self.permit.set_ahead(voter.id, None);
         }
         self.permit.settle();
-        self.permit.lift_earlier_refusal();
+        self.peers.guard.lift_earlier_refusal();
         Some(())
     }
 
@@ -197,18 +194,20 @@ impl StartupCheck {
     async fn ask(&self, voter: &mut Voter) -> Option<()> {
         let (timing, channel) = (self.peers.timing, &voter.channel);
         let answer = ask_until_answered(timing, || channel.members(pb::MembersRequest {}));
-        let answer = timeout(timing.lease(), answer).await;
-        let Ok(Ok(answer)) = answer else {
-            // A voter that does not answer can't be elected either.
-            self.permit.set_ahead(voter.id, None);
-            return Some(());
+        let guard = &self.peers.guard;
+        let answer = match timeout(timing.lease(), answer).await {
+            Ok(Ok(answer)) if guard.members_answer(&answer).ok()? => answer,
+            _ => {
+                // This voter can't be elected either.
+                self.permit.set_ahead(voter.id, None);
+                return Some(());
+            }
         };
-        self.takeover.compare(answer.etcd_term).ok()?;
+        guard
+            .has_kept(answer.caller_acknowledged.as_ref())
+            .await
+            .ok()?;
         let own = acknowledged::own(&self.log).await.ok()?;
-        if let Some(acknowledged) = &answer.caller_acknowledged {
-            let acknowledged = Acknowledged::from_message(acknowledged);
-            self.permit.compare(own, acknowledged).ok()?;
-        }
         let listed = answer.members.iter().filter(|it| !it.is_learner);
         voter.listed = listed.filter_map(|it| Some(it.node.as_ref()?.id)).collect();
         let first = voter.first.get_or_insert(VoterLog {

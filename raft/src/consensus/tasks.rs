@@ -10,6 +10,7 @@ use super::{
     joint::JointEnd,
     leadership_tracker::LeadershipTracker,
     leading::LeaderOps,
+    minority::stop_in_minority,
     read_rounds::ReadRounds,
     standing::keep_connections,
     startup_check::StartupCheck,
@@ -79,6 +80,11 @@ impl Tasks {
         tasks.spawn(self.joint_end().run());
         tasks.spawn(self.read_rounds(inboxes.reads).run());
         tasks.spawn(self.startup_check().run());
+        tasks.spawn(stop_in_minority(
+            self.raft.clone(),
+            self.peers.clone(),
+            self.stop.clone(),
+        ));
         tasks.spawn(purge(self.raft, inboxes.purges, self.stop));
         tasks
     }
@@ -185,7 +191,6 @@ impl Tasks {
             peers: self.peers.clone(),
             log: self.context.log.clone(),
             permit: self.context.permit.clone(),
-            takeover: self.context.takeover_check(),
             leader_contact: self.context.leader_contact.clone(),
             election_timeout: self.context.election_timeout,
             stop: self.stop.clone(),
@@ -198,7 +203,6 @@ impl Tasks {
             raft: self.raft.clone(),
             peers: self.peers.clone(),
             leadership: self.leadership.clone(),
-            permit: self.context.permit.clone(),
             read_timeout: self.context.timing().request(),
             completions: self.context.completions.clone(),
             groups,

@@ -8,16 +8,15 @@ use crate::{
         housekeeper_signal, jobs_of,
     },
     consensus::{CHANGES_MAX, ChangeRequest, Context, Engine, Inboxes, Setup},
+    guard::{DataLocation, Guard, GuardParts},
     housekeeping::{
         Disks, Housekeeper, PURGE_ENTRIES_MIN, Purge, Purger, RECLAIM_REQUESTS_MAX, ReclaimRequest,
         Retention, Rules,
     },
-    peer::{
-        Candidacy, ConsensusPermit, LagRule, LeaderContact, OriginCheck, Peers, RecordingTransport,
-    },
+    peer::{Candidacy, LagRule, LeaderContact, Peers, RecordingTransport},
     proposals::{BATCHES_MAX, Forwarded, ProposalQueues},
     space::Space,
-    state::{DataLocation, Positions, Snapshots},
+    state::{Positions, Snapshots},
     status::FaultReporter,
     types::{Identity, Leadership, RaftStatus, Timing},
     wal::{AppendWindow, LogStore},
@@ -130,8 +129,6 @@ fn context(
         counters.set_applied(mark.index);
     }
     let observer = Arc::new(faults.clone());
-    let place = DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path);
-    let permit = ConsensusPermit::new(place, faults.clone());
     let pace = options.storage.pace.clone();
     let space = Arc::new(Space::new(machine.flusher(), counters.clone(), pace));
     let snapshots = Snapshots::new(
@@ -140,12 +137,16 @@ fn context(
         space.clone(),
         observer,
     );
-    let origin = Arc::new(OriginCheck::new(
-        identity.cluster_id,
-        reads.clone(),
-        log.clone(),
-    ));
-    options.transport.set_origin(Arc::downgrade(&origin));
+    let transport = options.transport.clone();
+    let guard = Arc::new(Guard::new(GuardParts {
+        identity,
+        reads: reads.clone(),
+        log: log.clone(),
+        place: DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path),
+        faults: faults.clone(),
+        is_mixed: Box::new(move || transport.is_mixed()),
+    }));
+    options.transport.set_guard(Arc::downgrade(&guard));
     let context = Context {
         identity,
         election_timeout: options.election_timeout,
@@ -171,9 +172,8 @@ fn context(
         )),
         reports: Arc::default(),
         candidacy: Arc::new(Candidacy::new(options.leader_preference)),
-        acknowledged: Arc::default(),
-        origin,
-        permit: Arc::new(permit),
+        permit: guard.permit.clone(),
+        guard,
         housekeeper_signal,
     };
     (context, wakes)
@@ -234,7 +234,7 @@ fn setup(
     };
     let transport = RecordingTransport {
         transport: options.transport.clone(),
-        acknowledged: context.acknowledged.clone(),
+        acknowledged: context.guard.acknowledged.clone(),
         log: context.log.clone(),
     };
     Setup {
@@ -250,7 +250,7 @@ fn setup(
             observer: Arc::new(context.faults.clone()),
             reports: context.reports.clone(),
             candidacy: context.candidacy.clone(),
-            takeover: context.takeover_check(),
+            guard: context.guard.clone(),
             lag,
             timing: context.timing(),
         },

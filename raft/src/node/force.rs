@@ -2,11 +2,16 @@
 //!
 //! Before the node starts, a membership entry that contains only this member is appended to the
 //! log. All earlier entries stay, even if they were not known to be committed, because they may
-//! have been acknowledged. The other members must not be started again.
+//! have been acknowledged.
+//!
+//! The entry has a new term, so that no entry of the old cluster can be mistaken for it. It is marked
+//! as committed, so the node applies it before it answers any call of the old members.
 
 use super::log_builder::Silent;
 use crate::{
-    types::{Entry, EntryPayload, Membership, Node, OpenError, StoredMembership, codec, log_id},
+    types::{
+        Entry, EntryPayload, Membership, Node, OpenError, StoredMembership, Vote, codec, log_id,
+    },
     wal::{LogStore, Recovered, SEGMENT_BYTES, WalOptions},
 };
 use openraft::{
@@ -35,33 +40,8 @@ pub(crate) fn make_sole_member(
     recovered: &Recovered,
     machine: &StateMachine,
 ) -> Result<(), OpenError> {
-    let failed = |error: io::Error| OpenError::Log(format!("can't force a new cluster: {error}"));
-    let applied = machine.applied().map(|mark| log_id(mark.term, mark.index));
-    // After the installation of a snapshot, the state machine may be ahead of the recovered log. In
-    // that case, the new entry must follow the snapshot's last entry.
-    let Some(last) = recovered.last.max(applied) else {
+    let Some(rewrite) = plan(log, recovered, machine)? else {
         return Ok(());
-    };
-    let member = recovered.identity.member_id;
-    let reads = machine.read_handle();
-    if reads.view().is_removed_member(MemberId(member)) {
-        return Err(failed(io::Error::other(REMOVED)));
-    }
-    let stored = machine.membership().map(internal::StoredMembership::decode);
-    let stored = stored
-        .transpose()
-        .map_err(|error| failed(error.into()))?
-        .map(codec::stored_membership_from_message)
-        .transpose()
-        .map_err(failed)?;
-    let voted_term = recovered.vote.map_or(0, |vote| vote.leader_id.term);
-    let rewrite = Rewrite {
-        log: log.clone(),
-        member,
-        next: log.range().end,
-        unapplied_from: applied.map_or(0, |applied| applied.index + 1),
-        membership: stored.unwrap_or_default(),
-        term: last.leader_id.term.max(voted_term),
     };
     // Use a new thread: the caller's may belong to a Tokio runtime, which must not be blocked.
     let rewriting = std::thread::spawn(move || -> io::Result<()> {
@@ -76,6 +56,45 @@ pub(crate) fn make_sole_member(
             ))
         })
         .map_err(failed)
+}
+
+fn failed(error: io::Error) -> OpenError {
+    OpenError::Log(format!("can't force a new cluster: {error}"))
+}
+
+/// The change that [`make_sole_member`] makes to the log, if any.
+pub(crate) fn plan(
+    log: &LogStore,
+    recovered: &Recovered,
+    machine: &StateMachine,
+) -> Result<Option<Rewrite>, OpenError> {
+    let applied = machine.applied().map(|mark| log_id(mark.term, mark.index));
+    // After the installation of a snapshot, the state machine may be ahead of the recovered log. In
+    // that case, the new entry must follow the snapshot's last entry.
+    let Some(last) = recovered.last.max(applied) else {
+        return Ok(None);
+    };
+    let member = recovered.identity.member_id;
+    let reads = machine.read_handle();
+    if reads.view().is_removed_member(MemberId(member)) {
+        return Err(failed(io::Error::other(REMOVED)));
+    }
+    let stored = machine.membership().map(internal::StoredMembership::decode);
+    let stored = stored
+        .transpose()
+        .map_err(|error| failed(error.into()))?
+        .map(codec::stored_membership_from_message)
+        .transpose()
+        .map_err(failed)?;
+    let voted_term = recovered.vote.map_or(0, |vote| vote.leader_id.term);
+    Ok(Some(Rewrite {
+        log: log.clone(),
+        member,
+        next: log.range().end,
+        unapplied_from: applied.map_or(0, |applied| applied.index + 1),
+        membership: stored.unwrap_or_default(),
+        term: last.leader_id.term.max(voted_term) + 1,
+    }))
 }
 
 /// Removes all entries from the log of a stopped member whose store has flushed the last one,
@@ -104,7 +123,8 @@ pub fn purge_log(dir: &Path, applied: LogMark) -> Result<(), OpenError> {
     purged.map_err(|error| OpenError::Log(format!("can't purge {}: {error}", dir.display())))
 }
 
-struct Rewrite {
+/// Appends the membership with one member.
+pub(crate) struct Rewrite {
     log: LogStore,
     member: u64,
     /// The index after the last entry.
@@ -116,7 +136,7 @@ struct Rewrite {
 }
 
 impl Rewrite {
-    async fn run(mut self) -> io::Result<()> {
+    pub(crate) async fn run(mut self) -> io::Result<()> {
         let node = self.own_node().await?;
         let alone = Membership::new(
             vec![BTreeSet::from([self.member])],
@@ -131,12 +151,13 @@ impl Rewrite {
             index = self.next,
             "forcing new cluster; this member becomes its only member"
         );
+        let id = entry.log_id;
+        self.log
+            .save_vote(&Vote::new(self.term, self.member))
+            .await?;
         self.log.append([entry], IOFlushed::noop()).await?;
-        let mut durable = self.log.durable();
-        durable
-            .wait(self.next)
-            .await
-            .map_err(|_| io::Error::other("the log has stopped"))
+        self.log.save_committed(Some(id)).await?;
+        self.log.sync_committed().await
     }
 
     /// This member's name and addresses, from the newest membership. Fails if the log removes it.

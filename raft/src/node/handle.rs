@@ -110,10 +110,7 @@ impl RaftNode {
             candidacy: context.candidacy.clone(),
             reports: context.reports.clone(),
             disks: context.disks.clone(),
-            acknowledged: context.acknowledged.clone(),
-            origin: context.origin.clone(),
-            permit: context.permit.clone(),
-            takeover: context.takeover_check(),
+            guard: context.guard.clone(),
             transport: context.transport.clone(),
         });
         let lead = LeaderOps {

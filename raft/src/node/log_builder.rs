@@ -132,7 +132,7 @@ mod tests {
     fn blank(term: u64, index: u64) -> LogEntry {
         LogEntry {
             log_id: Some(LogId { term, index }),
-            payload: Some(Payload::Blank(Blank {})),
+            payload: Some(Payload::Blank(Blank::default())),
         }
     }
 

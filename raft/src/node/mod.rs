@@ -32,6 +32,7 @@ mod threads;
 pub(crate) use self::{
     assembly::{Assembly, Callers, assemble},
     data::given_state,
+    force::plan as plan_force,
     threads::finish,
 };
 pub use self::{

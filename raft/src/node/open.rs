@@ -9,7 +9,7 @@ use super::{
     threads::{StateThreads, Threads},
 };
 use crate::{
-    state::DataLocation,
+    guard::{DataLocation, Refusal},
     status::FaultReporter,
     types::{Acknowledged, Bootstrap, OpenError, log_id},
     wal::{LogStore, Recovered, SEGMENT_BYTES, WalOptions},
@@ -83,7 +83,7 @@ fn accept(
     log: &LogStore,
     recovered: &Recovered,
     state: &OpenedState,
-) -> Result<Option<String>, OpenError> {
+) -> Result<Option<Refusal>, OpenError> {
     let member = recovered.identity.member_id;
     let place = DataLocation::new(member, &options.wal_dir, &options.storage.path);
     if options.force_new_cluster {
@@ -98,7 +98,7 @@ fn accept(
     })?;
     match refusal {
         // etcd members don't report the ends of their logs.
-        Some(text) if options.transport.is_mixed() => Err(OpenError::Identity(text)),
+        Some(it) if options.transport.is_mixed() => Err(OpenError::Identity(it.to_string())),
         refusal => Ok(refusal),
     }
 }

@@ -1,16 +1,14 @@
-//! The metadata of each call on the peer port: caller, callee and versions.
+//! The metadata of each call on the peer port: caller, callee, versions and history.
 
-use super::origin::Origin;
-use std::fmt;
+pub(super) use crate::guard::Caller;
+
+use crate::guard::Origin;
+use prost::Message as _;
+use sternpost_proto::internal::History;
 use tonic::{
     Status,
     metadata::{Ascii, MetadataMap, MetadataValue},
 };
-
-/// The oldest version of the peer protocol that this version supports.
-pub const PROTOCOL_MIN: u32 = 1;
-/// The newest version of the peer protocol that this version supports.
-pub const PROTOCOL_MAX: u32 = 1;
 
 const CLUSTER_ID: &str = "sternpost-cluster-id";
 const FROM: &str = "sternpost-from";
@@ -20,47 +18,9 @@ const LEVEL: &str = "sternpost-feature-level";
 const ORIGIN: &str = "sternpost-origin";
 const FORCED: &str = "sternpost-forced";
 const LOG_END: &str = "sternpost-log-end";
-
-/// The caller and the callee of a call, and the caller's versions.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Caller {
-    /// The caller's cluster; 0 if it is not known yet.
-    pub cluster_id: u64,
-    /// The calling member.
-    pub from: u64,
-    /// The called member; 0 for any.
-    pub to: u64,
-    /// The version of the peer protocol.
-    pub protocol: u32,
-    /// The newest feature level that the caller can apply.
-    pub feature_level: u32,
-    /// How the caller's log began.
-    pub origin: Origin,
-}
-
-impl fmt::Debug for Caller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{:x}: {:x} to {:x} (protocol {}, level {})",
-            self.cluster_id, self.from, self.to, self.protocol, self.feature_level
-        )
-    }
-}
+const HISTORY: &str = "sternpost-history-bin";
 
 impl Caller {
-    /// Creates the metadata for a call, with this build's protocol version and feature level.
-    pub fn new(cluster_id: u64, from: u64, to: u64) -> Self {
-        Self {
-            cluster_id,
-            from,
-            to,
-            protocol: PROTOCOL_MAX,
-            feature_level: sternpost_storage::feature_level::supported(),
-            origin: Origin::Unknown,
-        }
-    }
-
     /// Writes the fields into gRPC metadata.
     pub fn write(&self, metadata: &mut MetadataMap) {
         let text = |value: String| {
@@ -119,6 +79,23 @@ impl Caller {
     }
 }
 
+/// Adds the caller's history to a call.
+pub(super) fn write_history(history: &History, metadata: &mut MetadataMap) {
+    metadata.insert_bin(HISTORY, MetadataValue::from_bytes(&history.encode_to_vec()));
+}
+
+/// The caller's history. Empty if the caller runs an earlier version.
+pub(super) fn read_history(metadata: &MetadataMap) -> Result<History, Status> {
+    let Some(value) = metadata.get_bin(HISTORY) else {
+        return Ok(History::default());
+    };
+    let history = value
+        .to_bytes()
+        .ok()
+        .and_then(|it| History::decode(it).ok());
+    history.ok_or_else(|| Status::invalid_argument(format!("{HISTORY} is not a history")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,5 +130,8 @@ mod tests {
         metadata.insert(PROTOCOL, "1".parse().unwrap());
         metadata.insert(FROM, "-1".parse().unwrap());
         assert!(Caller::read(&metadata).is_err());
+        assert_eq!(read_history(&metadata).unwrap(), History::default());
+        metadata.insert_bin(HISTORY, MetadataValue::from_bytes(b"\xff"));
+        assert!(read_history(&metadata).is_err());
     }
 }

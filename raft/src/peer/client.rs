@@ -2,17 +2,16 @@
 //! purpose.
 
 use super::{
-    caller::Caller,
+    caller::{Caller, write_history},
     dial::{Dial, PlainTcp, UrlChoice},
     errors::incoming,
     link::{CONNECTION_WINDOW, Links, MemberConnection, STREAM_WINDOW},
-    origin::{Origin, OriginCheck},
     repeated::{Repeated, repeats},
     transport::{
         Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Purpose, Route, Transport,
     },
 };
-use crate::types::Timing;
+use crate::{guard::Guard, types::Timing};
 use futures_util::{Stream, future::BoxFuture, stream::BoxStream};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -40,7 +39,7 @@ pub struct GrpcTransport {
     dial: Arc<dyn Dial>,
     timeout: Duration,
     links: Links,
-    origin: Arc<Mutex<Weak<OriginCheck>>>,
+    guard: Arc<Mutex<Weak<Guard>>>,
 }
 
 impl GrpcTransport {
@@ -56,7 +55,7 @@ impl GrpcTransport {
             dial,
             timeout,
             links,
-            origin: Arc::default(),
+            guard: Arc::default(),
         }
     }
 
@@ -65,12 +64,33 @@ impl GrpcTransport {
         Self::new(self.dial.clone(), timeout)
     }
 
-    /// Wraps a message in a request that names the caller and its current origin.
+    /// Wraps a message in a request that names the caller and its current history.
     pub fn request<T>(&self, caller: Caller, message: T) -> Request<T> {
-        let check = self.origin.lock().upgrade();
-        let origin = check.map_or(Origin::Unknown, |it| it.own());
+        self.request_with_terms(caller, message, usize::MAX)
+    }
+
+    /// Like [`Self::request`], for frequent calls to the leader. A leader knows all terms of its
+    /// followers, so the last applied one is enough.
+    pub fn request_to_leader<T>(&self, caller: Caller, message: T) -> Request<T> {
+        self.request_with_terms(caller, message, 1)
+    }
+
+    fn request_with_terms<T>(
+        &self,
+        mut caller: Caller,
+        message: T,
+        terms_max: usize,
+    ) -> Request<T> {
+        let guard = self.guard.lock().upgrade();
         let mut request = Request::new(message);
-        Caller { origin, ..caller }.write(request.metadata_mut());
+        if let Some(guard) = guard {
+            caller.origin = guard.origin();
+            let mut history = guard.history();
+            let older = history.applied.len().saturating_sub(terms_max);
+            history.applied.drain(..older);
+            write_history(&history, request.metadata_mut());
+        }
+        caller.write(request.metadata_mut());
         request
     }
 
@@ -139,8 +159,8 @@ impl Transport for GrpcTransport {
         })
     }
 
-    fn set_origin(&self, origin: Weak<OriginCheck>) {
-        *self.origin.lock() = origin;
+    fn set_guard(&self, guard: Weak<Guard>) {
+        *self.guard.lock() = guard;
     }
 
     fn keep(&self, caller: Caller, urls: &[String]) -> BoxFuture<'static, ()> {

@@ -1,26 +1,22 @@
-//! The server side of the peer port, without the transport: checks the caller, and passes requests
-//! to openraft.
+//! The server side of the peer port, without the transport: shows each request to the guard, and
+//! passes it to openraft.
 
 use super::{
-    acknowledged::{self, Acknowledgements},
     backing::Backing,
-    caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
+    caller::{Caller, read_history},
     candidacy::Candidacy,
     codec::{Convert, transfer_to_message},
     deferred_acks::{self, DeferrableAcks},
-    fork,
     leader_contact::LeaderContact,
-    origin::OriginCheck,
-    permit::ConsensusPermit,
     propose::{ProposalContext, Proposals},
     reach::reachable,
     read_index::{current_vote, position_confirmed_by, read_position},
     reports::Reports,
-    takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError, Transport},
 };
 use crate::{
     apply::Raft,
+    guard::{Guard, acknowledged},
     housekeeping::Disks,
     state::Snapshots,
     status::{FaultReporter, NodeCounters},
@@ -28,8 +24,7 @@ use crate::{
     types::{
         Acknowledged, Identity, Leadership, LogId, Observer as _, ReadIndexError, Timing,
         TypeConfig, Vote,
-        codec::{log_id_from_message, log_id_to_message, vote_from_message, vote_to_message},
-        membership::is_removed,
+        codec::{log_id_to_message, vote_from_message, vote_to_message},
     },
     wal::{AppendWindow, LogStore},
 };
@@ -42,6 +37,7 @@ use std::{io, path::Path, sync::Arc};
 use sternpost_proto::internal as pb;
 use sternpost_storage::{ReadHandle, failpoint};
 use tokio::sync::{Notify, watch};
+use tonic::{Status, metadata::MetadataMap};
 
 /// Answers the calls of other members. Cheap to clone.
 #[derive(Clone)]
@@ -68,10 +64,7 @@ pub(crate) struct EndpointParts {
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) disks: Disks,
-    pub(crate) acknowledged: Arc<Acknowledgements>,
-    pub(crate) permit: Arc<ConsensusPermit>,
-    pub(crate) origin: Arc<OriginCheck>,
-    pub(crate) takeover: TakeoverCheck,
+    pub(crate) guard: Arc<Guard>,
     pub(crate) transport: Arc<dyn Transport>,
 }
 
@@ -83,14 +76,6 @@ impl EndpointParts {
             )))
         };
         self.disks.backlog_error().map_or(Ok(()), refused)
-    }
-
-    /// Records that the caller takes part in `term` and that its log holds `last` durably. If the
-    /// caller later loses that data, this record reveals the loss.
-    fn note(&self, caller: &Caller, term: u64, last: Option<&pb::LogId>) {
-        let last = last.map(log_id_from_message);
-        self.acknowledged
-            .note(caller.from, Acknowledged { term, last });
     }
 
     /// The vote of the leader of the term before `term`, if this member follows that leader or is
@@ -131,14 +116,6 @@ fn fatal(error: impl std::fmt::Display) -> PeerError {
     PeerError::Broken(format!("this member is stopping: {error}"))
 }
 
-/// Checks that a vote is the caller's own: leaders and candidates only send votes for themselves.
-fn own_vote<'a>(vote: Option<&'a pb::Vote>, caller: &Caller) -> Result<&'a pb::Vote, PeerError> {
-    match vote {
-        Some(vote) if vote.node_id == caller.from => Ok(vote),
-        _ => Err(PeerError::Refused("not the caller's own vote".into())),
-    }
-}
-
 impl Endpoint {
     pub(crate) fn new(parts: EndpointParts) -> Self {
         Self {
@@ -148,52 +125,31 @@ impl Endpoint {
         }
     }
 
-    /// Whether `caller` may call this member.
-    pub fn admit(&self, caller: &Caller) -> Result<(), PeerError> {
-        let Identity {
-            member_id,
-            cluster_id,
-        } = self.parts.identity;
-        let refused = |text: String| Err(PeerError::Refused(text));
-        if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&caller.protocol) {
-            return refused(format!(
-                "protocol {} is not supported; supported versions: {PROTOCOL_MIN} to {PROTOCOL_MAX}",
-                caller.protocol
-            ));
-        }
-        if caller.cluster_id != cluster_id {
-            return Err(PeerError::OtherCluster(format!(
-                "cluster ID mismatch: the caller is in cluster {:x}, this member in {cluster_id:x}",
-                caller.cluster_id
-            )));
-        }
-        if caller.to != member_id {
-            return refused(format!(
-                "the call is for member {:x}, but this is member {member_id:x}",
-                caller.to
-            ));
-        }
-        if caller.from == member_id {
-            return refused(format!("the caller has this member's ID {member_id:x}"));
-        }
-        self.parts.origin.admit(caller)?;
-        if is_removed(&self.parts.reads, caller.from) {
-            return Err(PeerError::Removed);
-        }
-        let level = self.parts.reads.view().feature_level();
-        if caller.feature_level < level {
-            return refused(format!(
-                "the cluster has feature level {level}, but the caller supports up to {}: run a newer version there",
-                caller.feature_level
-            ));
-        }
-        Ok(())
+    /// The guard that checks the calls.
+    pub fn guard(&self) -> &Guard {
+        &self.parts.guard
     }
 
-    /// Like `admit`, for a leader that opens a stream. Only then is its metadata current.
-    pub(super) fn admit_leader(&self, caller: &Caller) -> Result<(), PeerError> {
-        self.admit(caller)?;
-        self.parts.origin.admit_leader(caller)
+    /// Whether `caller` may send this member a message.
+    pub fn admit(&self, caller: &Caller) -> Result<(), PeerError> {
+        Ok(self.parts.guard.caller(caller)?)
+    }
+
+    /// Like `admit`, for the beginning of a call. Only then is the caller's history current.
+    pub fn admit_call(&self, caller: &Caller, history: &pb::History) -> Result<(), PeerError> {
+        Ok(self.parts.guard.call(caller, history)?)
+    }
+
+    /// Like `admit_call`, for a gRPC call.
+    pub fn admit_metadata(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
+        let caller = Caller::read(metadata)?;
+        self.admit_call(&caller, &read_history(metadata)?)?;
+        Ok(caller)
+    }
+
+    /// Like `admit_call`, for a call that only a leader makes.
+    pub fn admit_leader(&self, caller: &Caller, history: &pb::History) -> Result<(), PeerError> {
+        Ok(self.parts.guard.leaders_call(caller, history)?)
     }
 
     /// Like `admit`, for requests that openraft keeps in memory until they are written. Refuses
@@ -217,17 +173,13 @@ impl Endpoint {
         let (asked, parts) = (may_wait.clone(), self.parts.clone());
         let requests = requests.scan(0, move |term, request| {
             let request = request.and_then(|request| {
-                let vote = own_vote(request.vote.as_ref(), &caller)?;
-                parts.takeover.admit_leader(&request)?;
-                if vote.term != *term {
-                    *term = vote.term;
-                    parts.note(&caller, vote.term, None);
+                let named = parts.guard.append(&caller, &request)?;
+                if std::mem::replace(term, named) != named {
+                    parts.guard.note(&caller, named, None);
                 }
                 parts.has_capacity()?;
                 asked.push(request.answer_may_wait);
-                let request =
-                    AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
-                fork::admit(&parts, &request).map(|()| request)
+                AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)
             });
             std::future::ready(
                 request
@@ -258,12 +210,13 @@ impl Endpoint {
         &self,
         requests: Incoming<'static, pb::AppendRequest>,
     ) -> Incoming<'static, pb::AppendRequest> {
-        let permit = self.parts.permit.clone();
+        let permit = self.parts.guard.permit.clone();
         if permit.is_granted() {
             return requests;
         }
         let refusal = stream::once(async move { permit.given().await.err() });
-        let refusal = refusal.filter_map(|refusal| std::future::ready(refusal.map(Err)));
+        let refusal =
+            refusal.filter_map(|refusal| std::future::ready(refusal.map(|it| Err(it.into()))));
         refusal.chain(requests).boxed()
     }
 
@@ -275,10 +228,7 @@ impl Endpoint {
         request: pb::AppendRequest,
     ) -> Result<pb::AppendResponse, PeerError> {
         self.admit_to_log(caller)?;
-        let term = own_vote(request.vote.as_ref(), caller)?.term;
-        self.parts.takeover.admit_leader(&request)?;
-        self.parts.note(caller, term, request.leader_holds.as_ref());
-        self.parts.permit.given().await?;
+        let term = self.parts.guard.heartbeat(caller, &request).await?;
         self.heartbeat.notify_waiters();
         let request = AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
         let first = request.prev_log_id;
@@ -290,7 +240,7 @@ impl Endpoint {
         {
             let own = self.parts.own().await?;
             let acknowledged = Acknowledged { term, last: first };
-            return Err(self.parts.permit.refuse(own, acknowledged));
+            return Err(self.parts.guard.stop_older_copy(own, acknowledged).into());
         }
         self.parts.leader_contact.note(&result);
         failpoint!("raftBeforeFollowerSend");
@@ -310,34 +260,14 @@ impl Endpoint {
         request: pb::VoteRequest,
     ) -> Result<pb::VoteResponse, PeerError> {
         self.admit_to_log(caller)?;
-        let term = own_vote(request.vote.as_ref(), caller)?.term;
-        self.parts.takeover.compare(request.etcd_term)?;
-        if request.addressee_has_run {
-            self.check_data_loss(caller)?;
-        }
-        if let Some(acknowledged) = &request.addressee_acknowledged {
-            let own = self.parts.own().await?;
-            let acknowledged = Acknowledged::from_message(acknowledged);
-            self.parts.permit.compare(own, acknowledged)?;
-        }
-        self.parts.permit.given().await?;
+        let (guard, has_heard_leader) =
+            (&self.parts.guard, self.parts.leader_contact.has_occurred());
+        let term = guard.vote(caller, &request, has_heard_leader).await?;
         let pre_vote = request.pre_vote;
-        if !pre_vote {
-            self.parts.note(caller, term, None);
-        }
         let is_transfer = request.leadership_transfer;
         let mut request = VoteRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
         if is_transfer {
             request.leadership_transfer_from = self.parts.leader_before(term).await?;
-        }
-        if self
-            .parts
-            .permit
-            .prefers_another(caller.from, request.last_log_id)
-        {
-            return Err(PeerError::Unreachable(
-                "the member is still starting and prefers a running voter with a longer log".into(),
-            ));
         }
         let answer = if pre_vote {
             // openraft would answer it before a vote that is being synced, which the next term voids.
@@ -358,35 +288,9 @@ impl Endpoint {
             answer
         };
         Ok(pb::VoteResponse {
-            etcd_term: self.parts.takeover.etcd_term(),
+            etcd_term: guard.etcd_term(),
             ..answer.to_message()
         })
-    }
-
-    /// Stops this member if it has lost its data, because it could otherwise vote twice or cause
-    /// the loss of entries that it has acknowledged. A member has lost its data if its log is new
-    /// but a peer has seen it run before. Normally the member learns this at startup. If no peer
-    /// was reachable then, a caller may report it later, and this check handles that report. The
-    /// check is skipped once this member has heard from a leader, because the caller may then have
-    /// seen this member during the current run.
-    fn check_data_loss(&self, caller: &Caller) -> Result<(), PeerError> {
-        let EndpointParts {
-            log,
-            leader_contact,
-            ..
-        } = &*self.parts;
-        if !log.is_new() || leader_contact.has_occurred() {
-            return Ok(());
-        }
-        let id = self.parts.identity.member_id;
-        let text = format!(
-            "member {id:x} has already been bootstrapped: member {:x} has seen it before, but its raft log is new. Restore \
-             its data, or remove the member (etcdctl member remove {id:x}) and add it again; without a quorum, \
-             start the member with the data once with --force-new-cluster",
-            caller.from
-        );
-        self.parts.faults.raise(&text);
-        Err(PeerError::Broken(text))
     }
 
     /// Handles the leader's request to take over leadership.
@@ -396,13 +300,7 @@ impl Endpoint {
         request: pb::TransferLeaderRequest,
     ) -> Result<pb::TransferLeaderResponse, PeerError> {
         self.admit_to_log(caller)?;
-        own_vote(request.from.as_ref(), caller)?;
-        self.parts.permit.given().await?;
-        if request.to != self.parts.identity.member_id {
-            return Err(PeerError::Refused(
-                "the leadership transfer is addressed to another member".into(),
-            ));
-        }
+        self.parts.guard.transfer(caller, &request).await?;
         if !self.parts.counters.is_running() {
             return Err(fatal("it can't take over the leadership"));
         }
@@ -450,17 +348,14 @@ impl Endpoint {
 
     fn receiver(&self, caller: &Caller) -> Result<Receiver, PeerError> {
         self.admit_to_log(caller)?;
-        if !self.parts.permit.is_granted() {
-            return Err(PeerError::Unreachable(
-                "the member is still starting and doesn't accept snapshots yet".into(),
-            ));
-        }
+        self.parts.guard.snapshot()?;
+        let (guard, from) = (self.parts.guard.clone(), caller.from);
         Ok(Receiver {
             raft: self.parts.raft.clone(),
             snapshots: self.parts.snapshots.clone(),
             durable: self.parts.log.durable(),
-            from: caller.from,
-            on_fork: fork::stopper(self.parts.clone()),
+            from,
+            on_fork: Box::new(move || drop(guard.refuse_leader(from))),
         })
     }
 
@@ -528,7 +423,7 @@ impl Endpoint {
             ..*caller
         })?;
         let (vote, last) = self.raft_status().await?;
-        let acknowledged = self.parts.acknowledged.of(caller.from);
+        let acknowledged = self.parts.guard.acknowledged.of(caller.from);
         let leadership = *self.parts.leadership.borrow();
         let view = self.parts.reads.view();
         let members = view.members().iter().map(|(id, record)| pb::ClusterMember {
@@ -549,7 +444,8 @@ impl Endpoint {
             caller_acknowledged: acknowledged.map(Acknowledged::to_message),
             vote,
             last,
-            etcd_term: takeover::etcd_term(&view),
+            etcd_term: self.parts.guard.etcd_term(),
+            history: Some(self.parts.guard.history()),
             is_mixed: self.parts.transport.is_mixed(),
         })
     }

@@ -1,6 +1,7 @@
 //! Converts peer errors to and from gRPC statuses.
 
 use super::transport::{FOREIGN_SERVER, Incoming, PeerError};
+use crate::guard::Refusal;
 use futures_util::StreamExt as _;
 use std::{error::Error as _, iter::successors};
 use tonic::{Code, Status, Streaming, metadata::MetadataValue};
@@ -8,7 +9,9 @@ use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 /// The metadata key that is set if a call is refused because the caller was permanently removed.
 /// The status code alone can't show this, because a proxy between members may refuse a call with
 /// the same code.
-const REMOVED: &str = "sternpost-removed";
+pub(super) const REMOVED: &str = "sternpost-removed";
+/// The value of [`REMOVED`] if the caller has writes that the callee lacks.
+const WITH_WRITES: &str = "with-writes";
 /// The metadata key that is set if the caller belongs to another cluster.
 const OTHER_CLUSTER: &str = "sternpost-other-cluster";
 
@@ -17,19 +20,36 @@ fn is_removal_error(refusal: &Status) -> bool {
     refusal.metadata().contains_key(REMOVED)
 }
 
+impl From<Refusal> for PeerError {
+    fn from(refusal: Refusal) -> Self {
+        let text = refusal.to_string();
+        match refusal {
+            Refusal::Removed => Self::Removed,
+            Refusal::RemovedWithWrites => Self::RemovedWithWrites,
+            Refusal::OtherCluster { .. } => Self::OtherCluster(text),
+            Refusal::Starting | Refusal::PrefersAnother | Refusal::Stopping => {
+                Self::Unreachable(text)
+            }
+            Refusal::Stopped(_) => Self::Broken(text),
+            _ => Self::Refused(text),
+        }
+    }
+}
+
 impl From<PeerError> for Status {
     fn from(error: PeerError) -> Self {
         let code = match &error {
             PeerError::Refused(_) | PeerError::OtherCluster(_) | PeerError::ForeignServer => {
                 Code::FailedPrecondition
             }
-            PeerError::Removed => Code::PermissionDenied,
+            PeerError::Removed | PeerError::RemovedWithWrites => Code::PermissionDenied,
             PeerError::TimedOut => Code::DeadlineExceeded,
             PeerError::Unreachable(_) | PeerError::Broken(_) => Code::Unavailable,
         };
         let marker = match error {
-            PeerError::Removed => Some(REMOVED),
-            PeerError::OtherCluster(_) => Some(OTHER_CLUSTER),
+            PeerError::Removed => Some((REMOVED, "true")),
+            PeerError::RemovedWithWrites => Some((REMOVED, WITH_WRITES)),
+            PeerError::OtherCluster(_) => Some((OTHER_CLUSTER, "true")),
             _ => None,
         };
         let text = match error {
@@ -38,12 +58,14 @@ impl From<PeerError> for Status {
             | PeerError::Unreachable(text)
             | PeerError::Broken(text) => text,
             PeerError::ForeignServer => FOREIGN_SERVER.to_owned(),
-            PeerError::Removed | PeerError::TimedOut => error.to_string(),
+            PeerError::Removed | PeerError::RemovedWithWrites | PeerError::TimedOut => {
+                error.to_string()
+            }
         };
         let mut status = Self::new(code, text);
-        if let Some(marker) = marker {
+        if let Some((key, value)) = marker {
             let metadata = status.metadata_mut();
-            metadata.insert(marker, MetadataValue::from_static("true"));
+            metadata.insert(key, MetadataValue::from_static(value));
         }
         status
     }
@@ -52,7 +74,14 @@ impl From<PeerError> for Status {
 impl From<Status> for PeerError {
     fn from(status: Status) -> Self {
         if is_removal_error(&status) {
-            return Self::Removed;
+            return match status
+                .metadata()
+                .get(REMOVED)
+                .is_some_and(|it| it == WITH_WRITES)
+            {
+                true => Self::RemovedWithWrites,
+                false => Self::Removed,
+            };
         }
         let text = with_causes(&status);
         if status.metadata().contains_key(OTHER_CLUSTER) {
@@ -119,6 +148,9 @@ mod tests {
         let removed = Status::from(PeerError::Removed);
         assert!(is_removal_error(&removed));
         assert_eq!(PeerError::from(removed), PeerError::Removed);
+        let with_writes = Status::from(PeerError::RemovedWithWrites);
+        assert!(is_removal_error(&with_writes), "as earlier versions see it");
+        assert_eq!(PeerError::from(with_writes), PeerError::RemovedWithWrites);
         let policy = Status::permission_denied("RBAC: access denied");
         assert!(!is_removal_error(&policy));
         let refused = PeerError::Refused("RBAC: access denied".into());

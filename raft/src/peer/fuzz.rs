@@ -1,7 +1,7 @@
 //! Fuzzes the decoders of the peer port.
 
 use super::{caller::Caller, codec::Convert};
-use crate::types::TypeConfig;
+use crate::{guard::history, types::TypeConfig};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -24,6 +24,7 @@ pub fn fuzz_peer_messages(data: &[u8]) {
         4 => round_trip::<TransferLeaderRequest<TypeConfig>, pb::TransferLeaderRequest>(data),
         _ => metadata(data),
     }
+    histories(data);
 }
 
 fn round_trip<T, M>(data: &[u8])
@@ -39,6 +40,14 @@ where
         let again = T::from_message(sent.clone()).expect("a re-encoded message is valid");
         assert_eq!(again.to_message(), sent);
     }
+}
+
+fn histories(data: &[u8]) {
+    let (one, other) = data.split_at(data.len() / 2);
+    let [one, other] = [one, other].map(|it| pb::History::decode(it).unwrap_or_default());
+    let conflict = history::conflict(&one, &other);
+    assert_eq!(conflict, history::conflict(&other, &one));
+    assert!(conflict || !history::has_writes_missing_from(&one, &other));
 }
 
 fn metadata(data: &[u8]) {

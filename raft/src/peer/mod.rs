@@ -14,13 +14,9 @@
 //!   it gets a snapshot.
 //! - For leadership transfers: `candidacy` is this member's status, `reports` has that of the
 //!   followers, and `reach` tells which members this one can call.
-//! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
-//!   this member may take part in consensus after startup. `takeover`: whether its data is older
-//!   than etcd's. `virtual_voter`: the extra voter during a change in a mixed cluster.
-//! - `origin`: whether a caller with this cluster's ID has this cluster's log. `fork`: whether a
-//!   leader has the entries that this member has applied.
+//! - `recording`: tracks what the other members have acknowledged. `virtual_voter`: the extra voter
+//!   during a change in a mixed cluster.
 
-pub(crate) mod acknowledged;
 mod ask;
 mod backing;
 mod caller;
@@ -31,15 +27,12 @@ mod deferred_acks;
 mod dial;
 mod endpoint;
 mod errors;
-mod fork;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzz;
 mod lag;
 mod leader_contact;
 mod link;
 mod network;
-mod origin;
-mod permit;
 mod propose;
 mod reach;
 mod read_index;
@@ -47,36 +40,31 @@ mod recording;
 mod repeated;
 mod reports;
 mod service;
-mod takeover;
 mod transport;
 mod unanswered;
 mod virtual_voter;
 
 pub(crate) use self::{
-    acknowledged::Acknowledgements,
     ask::ask_until_answered,
     candidacy::Candidacy,
     endpoint::EndpointParts,
     lag::LagRule,
     leader_contact::LeaderContact,
     network::Peers,
-    permit::ConsensusPermit,
     reach::routes,
     read_index::{current_vote, read_position},
     recording::RecordingTransport,
     reports::Reports,
-    takeover::TakeoverCheck,
 };
 pub use self::{
-    caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
     client::GrpcTransport,
     dial::{Connection, Dial, Dialled, PlainTcp},
     endpoint::Endpoint,
     link::MemberConnection,
-    origin::{Origin, OriginCheck},
     service::PeerService,
     transport::{
         Call, Incoming, MESSAGE_BYTES_MAX, NoTransport, PeerChannel, PeerError, Purpose, Route,
         Transport,
     },
 };
+pub use crate::guard::{Caller, Guard, Origin, PROTOCOL_MAX, PROTOCOL_MIN};

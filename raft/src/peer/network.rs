@@ -13,11 +13,11 @@ use super::{
     codec::{Convert, transfer_from_message},
     lag::LagRule,
     reports::{Report, Reports},
-    takeover::TakeoverCheck,
     transport::{PeerChannel, PeerError, Purpose, Route, Transport},
     virtual_voter::VirtualVoter,
 };
 use crate::{
+    guard::Guard,
     state::SnapshotData,
     transfer::{SendError, SnapshotTransfer, export, send},
     types::{
@@ -61,7 +61,7 @@ pub(crate) struct Peers {
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) candidacy: Arc<Candidacy>,
-    pub(crate) takeover: TakeoverCheck,
+    pub(crate) guard: Arc<Guard>,
     /// How far members may lag behind.
     pub(crate) lag: LagRule,
     pub(crate) timing: Timing,
@@ -165,7 +165,9 @@ impl Peer {
                 self.observer.removed();
                 Unreachable::new(&text()).into()
             }
-            PeerError::Unreachable(_)
+            // The server decides what becomes of these writes, when its probe gets the same answer.
+            PeerError::RemovedWithWrites
+            | PeerError::Unreachable(_)
             | PeerError::Refused(_)
             | PeerError::OtherCluster(_)
             | PeerError::ForeignServer => Unreachable::new(&text()).into(),
@@ -225,17 +227,18 @@ impl Peer {
         request: &VoteRequest<TypeConfig>,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        let takeover = &self.peers.takeover;
+        let guard = &self.peers.guard;
         let message = pb::VoteRequest {
             pre_vote,
-            etcd_term: takeover.etcd_term(),
+            etcd_term: guard.etcd_term(),
             addressee_has_run: self.has_run(),
             ..request.to_message()
         };
         let channel = self.control();
         let call = async {
             let answer = channel.vote(message).await?;
-            takeover.compare(answer.etcd_term).map(|()| answer)
+            guard.vote_answer(&answer)?;
+            Ok(answer)
         };
         let answer = self.within(self.peers.timing.request(), call).await?;
         self.read(answer)
@@ -257,7 +260,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendResult<TypeConfig>, Failure> {
         failpoint!("raftBeforeLeaderSend");
         let mut message = request.to_message();
-        self.peers.takeover.name_terms(&mut message);
+        self.peers.guard.describe_leader(&mut message);
         let asked_at = Instant::now();
         let term = request.vote.leader_id.term;
         let call = || match self.peers.candidacy.has_stepped_down(term) {

@@ -8,11 +8,11 @@
 //! entries are sent until the member accepts such a heartbeat.
 
 use super::{
-    acknowledged::{Acknowledgements, durable},
     caller::Caller,
     transport::{Call, Incoming, PeerChannel, PeerError, Route, Transport},
 };
 use crate::{
+    guard::acknowledged::{Acknowledgements, durable},
     types::{
         Acknowledged,
         codec::{log_id_from_message, log_id_to_message},

@@ -2,7 +2,7 @@
 //! statuses.
 
 use super::{
-    caller::Caller,
+    caller::{Caller, read_history},
     endpoint::Endpoint,
     errors::incoming,
     repeated,
@@ -40,9 +40,18 @@ fn outgoing<T: Send + 'static>(
     Ok(Response::new(Box::pin(messages)))
 }
 
-fn open<T>(request: Request<T>) -> Result<(Caller, T), Status> {
-    let caller = Caller::read(request.metadata())?;
-    Ok((caller, request.into_inner()))
+impl PeerService {
+    fn open<T>(&self, request: Request<T>) -> Result<(Caller, T), Status> {
+        let caller = self.endpoint.admit_metadata(request.metadata())?;
+        Ok((caller, request.into_inner()))
+    }
+
+    fn admit_leader<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let caller = Caller::read(request.metadata())?;
+        let history = read_history(request.metadata())?;
+        self.endpoint.admit_leader(&caller, &history)?;
+        Ok(caller)
+    }
 }
 
 #[tonic::async_trait]
@@ -57,8 +66,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let (caller, requests) = open(request)?;
-        self.endpoint.admit_leader(&caller)?;
+        let (caller, requests) = (self.admit_leader(&request)?, request.into_inner());
         outgoing(self.endpoint.append(&caller, incoming(requests)))
     }
 
@@ -66,8 +74,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendOneStream>, Status> {
-        let caller = Caller::read(request.metadata())?;
-        self.endpoint.admit_leader(&caller)?;
+        self.admit_leader(&request)?;
         let endpoint = self.endpoint.clone();
         let answer = move |caller, request| {
             let endpoint = endpoint.clone();
@@ -80,7 +87,7 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        let (caller, request) = open(request)?;
+        let (caller, request) = self.open(request)?;
         let answer = self.endpoint.vote(&caller, request).await?;
         Ok(Response::new(answer))
     }
@@ -89,7 +96,7 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
-        let (caller, request) = open(request)?;
+        let (caller, request) = self.open(request)?;
         let answer = self.endpoint.transfer_leader(&caller, request).await?;
         Ok(Response::new(answer))
     }
@@ -98,7 +105,7 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::ReachRequest>,
     ) -> Result<Response<pb::ReachResponse>, Status> {
-        let (caller, request) = open(request)?;
+        let (caller, request) = self.open(request)?;
         let answer = self.endpoint.reach(&caller, request).await?;
         Ok(Response::new(answer))
     }
@@ -107,8 +114,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::SnapshotUpload>>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let (caller, upload) = open(request)?;
-        self.endpoint.admit_leader(&caller)?;
+        let (caller, upload) = (self.admit_leader(&request)?, request.into_inner());
         outgoing(self.endpoint.snapshot(&caller, incoming(upload)))
     }
 
@@ -116,7 +122,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::ForwardedProposals>>,
     ) -> Result<Response<Self::ProposeStream>, Status> {
-        let (caller, proposals) = open(request)?;
+        let (caller, proposals) = self.open(request)?;
         outgoing(self.endpoint.propose(&caller, incoming(proposals)))
     }
 
@@ -124,6 +130,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
+        self.endpoint.admit_metadata(request.metadata())?;
         let endpoint = self.endpoint.clone();
         let answer = move |caller, request| {
             let endpoint = endpoint.clone();
@@ -136,8 +143,9 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::MembersRequest>,
     ) -> Result<Response<pb::MembersResponse>, Status> {
-        let (caller, request) = open(request)?;
-        let answer = self.endpoint.members(&caller, request).await?;
+        // The caller compares the histories, by the one in the answer.
+        let caller = Caller::read(request.metadata())?;
+        let answer = self.endpoint.members(&caller, request.into_inner()).await?;
         Ok(Response::new(answer))
     }
 }

@@ -1,7 +1,7 @@
 //! The interface to other members: one channel for each member and purpose, the calls
 //! on it, and their errors.
 
-use super::{caller::Caller, origin::OriginCheck};
+use crate::guard::{Caller, Guard};
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use std::sync::{Arc, Weak};
 use sternpost_proto::internal as pb;
@@ -52,8 +52,8 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::pending())
     }
 
-    /// Makes all later calls name this member's origin. A strong reference would keep the store open.
-    fn set_origin(&self, _origin: Weak<OriginCheck>) {}
+    /// Makes all later calls name this member's history. A strong reference would keep the store open.
+    fn set_guard(&self, _guard: Weak<Guard>) {}
 
     /// Whether the cluster may have etcd members.
     fn is_mixed(&self) -> bool {
@@ -146,6 +146,9 @@ pub enum PeerError {
     /// The cluster has permanently removed this member.
     #[error("the member has been permanently removed from the cluster")]
     Removed,
+    /// Like `Removed`, but that cluster lacks writes of this member.
+    #[error("the member has been permanently removed from a cluster that lacks some of its writes")]
+    RemovedWithWrites,
 }
 
 /// A transport for a member that has no peers. It can't reach any other member.

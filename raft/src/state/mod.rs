@@ -5,10 +5,8 @@
 //! - `position`: the last applied entry, and the last flushed one.
 //! - `snapshots`: the snapshots that openraft sends and installs. `log_pins` keeps the log entries
 //!   that a snapshot's receiver will need. `slot` admits one incoming transfer at a time.
-//! - `older_copy`: refuses a directory that contains an older copy of the member's data.
 
 mod log_pins;
-mod older_copy;
 mod position;
 mod slot;
 mod snapshots;
@@ -19,7 +17,6 @@ pub(crate) use self::slot::Sessions;
 pub use self::stores::Stores;
 pub(crate) use self::{
     log_pins::LogPin,
-    older_copy::DataLocation,
     position::{Position, Positions},
     slot::Slot,
     snapshots::{OwnState, ReceivedSnapshot, SnapshotData, Snapshots},

@@ -5,12 +5,14 @@ use crate::{
     apply::ApplyLoop,
     consensus::{Context, Opened, run},
     housekeeping::HousekeeperLoop,
-    node::{Assembly, Callers, NodeOptions, RaftNode, assemble, finish, given_state},
+    node::{Assembly, Callers, NodeOptions, RaftNode, assemble, finish, given_state, plan_force},
     status::FaultReporter,
     types::OpenError,
     wal::{LogStore, Recovered, WalOptions, files::Files},
 };
+use futures_util::FutureExt as _;
 use std::{
+    pin::pin,
     sync::{
         Arc,
         mpsc::{Receiver, TryRecvError, sync_channel},
@@ -70,6 +72,17 @@ pub fn open(options: NodeOptions, ground: SimSetup) -> Result<Parts, OpenError> 
     };
     let (log, recovered) = LogStore::open_idle(files, &wal, Arc::new(faults.clone()))?;
     let state = given_state(&options, &log, machine)?;
+    if options.force_new_cluster
+        && let Some(rewrite) = plan_force(&log, &recovered, &state.machine)?
+    {
+        let mut rewriting = pin!(rewrite.run());
+        loop {
+            match rewriting.as_mut().now_or_never() {
+                Some(done) => break done.map_err(|error| OpenError::Log(error.to_string()))?,
+                None => _ = log.turn(),
+            }
+        }
+    }
     let Assembly {
         context,
         apply_loop,

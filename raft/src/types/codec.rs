@@ -115,7 +115,8 @@ pub(crate) fn etcd_change_to_message(change: &EtcdChange) -> internal::EtcdChang
 /// Converts an entry to a message. The command is shared, not copied.
 pub fn entry_to_message(entry: &Entry) -> internal::LogEntry {
     let payload = match &entry.payload {
-        EntryPayload::Blank => Payload::Blank(internal::Blank {}),
+        EntryPayload::Blank => Payload::Blank(internal::Blank::default()),
+        EntryPayload::TermStart(id) => Payload::Blank(internal::Blank { term_id: *id }),
         EntryPayload::Normal(data) => Payload::Command(data.encoded().clone()),
         EntryPayload::Membership(membership) => {
             Payload::Membership(membership_to_message(membership))
@@ -136,7 +137,8 @@ pub fn entry_from_message(message: internal::LogEntry) -> io::Result<Entry> {
         .log_id
         .ok_or_else(|| invalid("log entry without a position".into()))?;
     let payload = match message.payload {
-        Some(Payload::Blank(_)) => EntryPayload::Blank,
+        Some(Payload::Blank(internal::Blank { term_id: 0 })) => EntryPayload::Blank,
+        Some(Payload::Blank(blank)) => EntryPayload::TermStart(blank.term_id),
         Some(Payload::Command(encoded)) => EntryPayload::Normal(Data::from_encoded(encoded)),
         Some(Payload::Membership(membership)) => {
             EntryPayload::Membership(membership_from_message(membership)?)
@@ -228,6 +230,7 @@ mod tests {
     fn entries_round_trip() {
         let payloads = [
             EntryPayload::Blank,
+            EntryPayload::TermStart(7),
             EntryPayload::Normal(Data::from_encoded(Bytes::from_static(b"command"))),
             EntryPayload::Normal(Data::from_encoded(Bytes::new())),
             EntryPayload::Membership(membership()),

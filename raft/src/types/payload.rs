@@ -2,13 +2,19 @@
 
 use super::{etcd_change::EtcdChange, node::Membership, proposal::Data};
 use openraft::entry::RaftPayload;
-use std::fmt;
+use std::{
+    fmt,
+    hash::{BuildHasher as _, RandomState},
+};
 
 /// The content of a log entry.
 #[derive(Clone, Debug)]
 pub enum EntryPayload {
-    /// The first entry of a leader's term.
+    /// An entry without content, with which etcd and earlier versions begin a term.
     Blank,
+    /// The first entry of a leader's term. Terms repeat after a revert, but this random ID doesn't.
+    /// Never 0.
+    TermStart(u64),
     /// A command.
     Normal(Data),
     /// A new membership.
@@ -22,7 +28,7 @@ impl RaftPayload for EntryPayload {
     type Membership = Membership;
 
     fn blank() -> Self {
-        Self::Blank
+        Self::TermStart(RandomState::new().hash_one(()).max(1))
     }
 
     fn with_normal(self, data: Data) -> Self {
@@ -41,7 +47,7 @@ impl RaftPayload for EntryPayload {
 
     fn get_membership(&self) -> Option<Membership> {
         match self {
-            Self::Blank | Self::Normal(_) => None,
+            Self::Blank | Self::TermStart(_) | Self::Normal(_) => None,
             Self::Membership(membership) => Some(membership.clone()),
             Self::EtcdChange(change) => Some(change.membership.clone()),
         }
@@ -52,6 +58,7 @@ impl fmt::Display for EntryPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Blank => f.write_str("blank"),
+            Self::TermStart(id) => write!(f, "term start:{id:x}"),
             Self::Normal(data) => write!(f, "normal:{data}"),
             Self::Membership(membership) => write!(f, "membership:{membership}"),
             Self::EtcdChange(change) => write!(f, "etcd change:{}", change.membership),

@@ -25,7 +25,7 @@
 //!   state that callers and the writer share. `disk_space`: prepares the next segment and handles a
 //!   full disk. `limit`: the size of the log. `append_window`: limits the size of appends.
 //! - `scrubber`: checks the files for corruption while the log is in use.
-//! - `store`: implements openraft's storage traits.
+//! - `store`: implements openraft's storage traits. `term_starts`: the IDs of the newest terms.
 //!
 //! A full disk does not stop the log. The next segment is always prepared in advance. If it can't
 //! be created, the records wait in memory (bounded by admission control), and the writer retries
@@ -50,6 +50,7 @@ pub(crate) mod segment;
 mod shared;
 mod store;
 mod tail;
+mod term_starts;
 mod writer;
 
 pub(crate) use self::{

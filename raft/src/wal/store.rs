@@ -14,7 +14,9 @@ use super::{
     durable::Durable,
     files::{Directory, Files},
     log::Wal,
+    marks::Marks,
     segment::Segment,
+    term_starts::TermStarts,
 };
 use crate::{
     status::{NodeCounters, WriteTracker},
@@ -36,6 +38,7 @@ use std::{
     time::Duration,
     vec,
 };
+use sternpost_proto::internal::TermSpan;
 use sternpost_storage::failpoint;
 
 /// The size of a segment. It is small for two reasons. First, even an empty log takes the space of
@@ -82,6 +85,7 @@ pub struct Recovered {
 #[derive(Clone)]
 pub struct LogStore {
     wal: Arc<Wal>,
+    term_starts: Arc<TermStarts>,
     counters: Option<Arc<NodeCounters>>,
     guard: Option<Arc<dyn AppendGuard>>,
 }
@@ -138,6 +142,7 @@ impl LogStore {
         };
         let log = Self {
             wal: Arc::new(wal),
+            term_starts: Arc::default(),
             counters: None,
             guard: None,
         };
@@ -289,6 +294,21 @@ impl LogStore {
     pub fn range(&self) -> Range<u64> {
         let marks = self.wal.marks();
         marks.first..marks.end()
+    }
+
+    /// The log's last entry, vote and committed hint, whether they are durable or not.
+    pub(crate) fn marks(&self) -> Marks {
+        self.wal.marks()
+    }
+
+    /// The first entries of the newest terms that were appended or loaded.
+    pub(crate) fn term_starts(&self) -> Vec<TermSpan> {
+        self.term_starts.all()
+    }
+
+    /// Adds the recovered entries from `first` on to [`Self::term_starts`].
+    pub(crate) fn load_term_starts(&self, first: u64) -> io::Result<()> {
+        self.term_starts.load(&self.wal, first)
     }
 
     /// Whether the log contains no more than the entry that bootstraps a cluster. If so, this
@@ -470,6 +490,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().inspect(|entry| {
+            self.term_starts.record(entry);
             if let Some(counters) = &self.counters {
                 counters.lease_entries().record(entry);
             }
@@ -485,10 +506,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
+        let end = last_log_id.map_or(0, |id| id.index.saturating_add(1));
+        self.term_starts.forget(end..);
         self.wal.truncate(last_log_id)
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        self.term_starts.forget(..=log_id.index);
         self.wal.purge(log_id)
     }
 }

@@ -71,7 +71,7 @@ async fn follow(node: &RaftNode, upto: u64) {
     let id = |term, index| Some(pb::LogId { term, index });
     let entries = (range.end..=upto).map(|index| pb::LogEntry {
         log_id: id(1, index),
-        payload: Some(pb::log_entry::Payload::Blank(pb::Blank {})),
+        payload: Some(pb::log_entry::Payload::Blank(pb::Blank::default())),
     });
     let request = pb::AppendRequest {
         vote: Some(pb::Vote {

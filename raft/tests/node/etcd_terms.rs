@@ -94,7 +94,7 @@ fn leader() -> Caller {
 /// Offers an entry in a single call and then in a stream, as a leader with these etcd terms. Returns
 /// the result of the single call, and how many entries the node has accepted.
 async fn offer(node: &RaftNode, terms: [u64; 2]) -> (Result<(), PeerError>, u64) {
-    let request = || append(node, Payload::Blank(pb::Blank {}), terms);
+    let request = || append(node, Payload::Blank(pb::Blank::default()), terms);
     let before = node.log_range().end;
     let single = node.endpoint().append_one(&leader(), request()).await;
     let requests = stream::iter([Ok(request())]).boxed();

@@ -34,6 +34,11 @@ pub struct PeerState {
     pub last_ack: Mutex<Option<pb::Acknowledged>>,
     /// The vote that the peer reports in the `Members` RPC.
     pub vote: Mutex<Option<pb::Vote>>,
+    /// The last entry and the history that the peer reports there.
+    pub last: Mutex<Option<pb::LogId>>,
+    pub history: Mutex<Option<pb::History>>,
+    /// The peer's read index. If it is `None`, that RPC fails.
+    pub read: Mutex<Option<pb::LogId>>,
 }
 
 impl Transport for FakePeer {
@@ -129,7 +134,13 @@ impl PeerChannel for FakePeer {
     }
 
     fn read_index(&self, _: pb::ReadIndexRequest) -> Call<'_, pb::ReadIndexResponse> {
-        unreachable()
+        match *self.0.read.lock() {
+            None => unreachable(),
+            read => ready(Ok(pb::ReadIndexResponse {
+                read,
+                ..Default::default()
+            })),
+        }
     }
 
     fn members(&self, _: pb::MembersRequest) -> Call<'_, pb::MembersResponse> {
@@ -140,6 +151,8 @@ impl PeerChannel for FakePeer {
             cluster_id: identity().cluster_id,
             caller_acknowledged: Some(acknowledged),
             vote: *self.0.vote.lock(),
+            last: *self.0.last.lock(),
+            history: self.0.history.lock().clone(),
             ..Default::default()
         }))
     }

@@ -6,6 +6,7 @@ mod cluster;
 mod etcd_terms;
 mod fake_peer;
 mod follower_reads;
+mod guard;
 mod harness;
 mod leaders;
 mod membership;

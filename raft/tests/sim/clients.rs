@@ -75,7 +75,7 @@ impl Client {
     }
 }
 
-fn command(id: u64, key: &str, value: &str) -> Command {
+pub fn command(id: u64, key: &str, value: &str) -> Command {
     Command {
         header: Some(CommandHeader {
             id,

@@ -82,6 +82,8 @@ pub struct Member {
     /// member must not participate until it has received them again.
     pub forgotten: (u64, Vec<u64>),
     pub paused_until: u64,
+    /// The next start forces a new cluster.
+    pub is_forced: bool,
     /// The speed of the member's clock, in thousandths of the speed of the world's clock (the
     /// simulation's global time).
     rate: u64,
@@ -137,6 +139,7 @@ impl Member {
             held: LogPosition::default(),
             forgotten: (0, Vec::new()),
             paused_until: 0,
+            is_forced: false,
             rate,
             bootstrap,
         }
@@ -147,7 +150,7 @@ impl Member {
             wal_dir: "memory/wal".into(),
             storage: StorageOptions::at("memory/state"),
             bootstrap: self.bootstrap.clone(),
-            force_new_cluster: false,
+            force_new_cluster: self.is_forced,
             heartbeat_interval: Duration::from_millis(plan.heartbeat_ms),
             election_timeout: Duration::from_millis(plan.election_ms),
             leader_preference: LeaderPreference {
@@ -163,6 +166,7 @@ impl Member {
             transport: Arc::new(Wire {
                 net: net.clone(),
                 incarnation: self.incarnation,
+                guard: Mutex::default(),
             }),
             observer: self.faults.clone(),
         }
@@ -179,6 +183,7 @@ impl Member {
             .build()
             .map_err(|error| error.to_string())?;
         let options = self.options(plan, net);
+        self.is_forced = false;
         let machine = self.store.open().map_err(|error| error.to_string())?;
         let found = machine.applied().map(|mark| mark.index);
         let ground = SimSetup {

@@ -21,7 +21,7 @@ use crate::{
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 /// The length of a step, in microseconds.
-const STEP: u64 = 5000;
+pub const STEP: u64 = 5000;
 const REPLACED_WITHIN: u64 = 30_000_000;
 
 pub struct World {

@@ -215,7 +215,7 @@ fn invalid_transfers_are_refused_and_the_member_keeps_working() {
 }
 
 #[test]
-fn an_outdated_snapshot_gets_the_current_vote_and_a_forked_one_stops_the_member() {
+fn an_outdated_snapshot_gets_the_current_vote_and_a_forked_one_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
@@ -253,9 +253,9 @@ fn an_outdated_snapshot_gets_the_current_vote_and_a_forked_one_stops_the_member(
         assert!(faults.texts().is_empty());
         let error = outcome(&node, &contradiction).await.unwrap_err();
         assert!(error.contains("contradicts"), "{error}");
-        // A later snapshot would overwrite the writes that only this member has.
-        let fatal = faults.texts().concat();
-        assert!(fatal.contains("writes that the leader lacks"), "{fatal}");
+        // The sender may be a copy, and this member is a quorum without it.
+        node.propose(put("own", "later")).await.unwrap();
+        assert!(faults.texts().is_empty());
         node.shutdown().await;
     });
 }

@@ -84,7 +84,7 @@ fn append(previous: Option<pb::LogId>, index: u64) -> pb::AppendRequest {
         committed: id(TERM, index),
         entries: vec![pb::LogEntry {
             log_id: id(TERM, index),
-            payload: Some(Payload::Blank(pb::Blank {})),
+            payload: Some(Payload::Blank(pb::Blank::default())),
         }],
         ..Default::default()
     }

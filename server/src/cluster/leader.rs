@@ -129,7 +129,9 @@ impl LeaderLink {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let client = self.to(leader.0, &leader.1);
-        let request = self.request(leader.0, message);
+        let request = self
+            .transport
+            .request_to_leader(self.caller(leader.0), message);
         let answer = tokio::select! {
             biased;
             answer = timeout_at(deadline, call(client, request)) => answer,

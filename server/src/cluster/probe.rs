@@ -262,6 +262,8 @@ impl Prober {
     fn note_error(&self, id: u64, error: &PeerError) {
         if *error == PeerError::Removed {
             self.member.role.set_removed();
+        } else if *error == PeerError::RemovedWithWrites {
+            self.member.set_removed_with_writes();
         } else if *error == PeerError::ForeignServer
             && let Some(link) = self.links.lock().get_mut(&id)
             && !std::mem::replace(&mut link.is_reported, true)

@@ -1,5 +1,6 @@
 //! The role of this member in the cluster: voter, learner or removed.
 
+use super::Member;
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -58,6 +59,17 @@ impl MemberRole {
         self.requires_auth.store(requires_auth, Relaxed);
         if view.is_removed_member(own) {
             self.set_removed();
+        }
+    }
+}
+
+impl Member {
+    /// Ends a member whose remover lacks some of its writes. Automatic membership would retire the
+    /// data, which may be their only copy.
+    pub fn set_removed_with_writes(&self) {
+        match self.config.sternpost_join.is_empty() {
+            true => self.role.set_removed(),
+            false => self.node.endpoint().guard().stop_instead_of_retiring(),
         }
     }
 }

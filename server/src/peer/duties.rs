@@ -23,8 +23,8 @@ pub struct DutiesService(pub Arc<Services>);
 impl DutiesService {
     /// Rejects callers that aren't members of this cluster, and marks the calling member as active.
     fn open<T>(&self, request: Request<T>) -> Result<T, Status> {
-        let caller = Caller::read(request.metadata())?;
-        self.0.member.node.endpoint().admit(&caller)?;
+        let endpoint = self.0.member.node.endpoint();
+        let caller = endpoint.admit_metadata(request.metadata())?;
         self.0.prober.note_call(caller.from, &request);
         Ok(request.into_inner())
     }

@@ -24,9 +24,10 @@ pub struct Entry {
 /// The types of log entries.
 #[derive(Clone, Debug)]
 pub enum EntryPayload {
-    /// The first entry that a leader appends in its term. Applying it only advances the position of
-    /// the last applied entry.
+    /// An entry without content. Applying it only advances the position of the last applied entry.
     Blank,
+    /// The first entry that a leader appends in its term, with a random ID for that term.
+    TermStart(u64),
     /// A decoded command from a client or from the server.
     Command(Arc<Command>),
     /// A membership change: an encoded `internal::StoredMembership`. The store

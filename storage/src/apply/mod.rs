@@ -43,6 +43,7 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         // changes of earlier entries. So write those changes to the engine first.
         writer.write_out()?;
     }
+    crate::terms::note(writer, entry);
     let mut txn = WriteTxn::begin(writer);
     txn.is_awaited = entry.is_awaited;
     let response = match payload(&mut txn, entry) {
@@ -70,7 +71,7 @@ fn reads_history(verb: &Verb) -> bool {
 
 fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError> {
     match &entry.payload {
-        EntryPayload::Blank => Ok(Response::Empty),
+        EntryPayload::Blank | EntryPayload::TermStart(_) => Ok(Response::Empty),
         EntryPayload::Membership(bytes) => Ok(cluster::membership(txn, entry.mark, bytes)?),
         EntryPayload::Command(command) => {
             if is_stale(command, entry.mark.term) {

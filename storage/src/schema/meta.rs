@@ -32,6 +32,8 @@ pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
 pub(crate) const LIFTED_ALARM: &[u8] = b"O";
 /// `internal::Lineage`. Not part of the state digest.
 pub(crate) const LINEAGE: &[u8] = b"T";
+/// `internal::History`, without logged terms. Not part of the state digest.
+pub(crate) const TERMS: &[u8] = b"H";
 /// `sternpostpb::LimitRules`. Exists only while there are rules.
 pub(crate) const LIMITS: &[u8] = b"Q";
 
@@ -67,6 +69,7 @@ pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
         INSTALLED,
         ETCD_MEMBERS,
         LINEAGE,
+        TERMS,
     ]
     .contains(&key)
 }

@@ -254,7 +254,7 @@ impl EtcdData {
                         after: self.committed().index.min(index - 1),
                     }))
                 }
-                false => Payload::Blank(Blank {}),
+                false => Payload::Blank(Blank::default()),
             };
             let term = position.term;
             batch.push(LogEntry {
@@ -398,10 +398,10 @@ fn applied(database: &Database, log: &EtcdLog) -> anyhow::Result<LogMark> {
 fn command(translator: &Translator, entry: &Entry) -> anyhow::Result<Payload> {
     use prost::Message as _;
     if entry.data.is_empty() {
-        return Ok(Payload::Blank(Blank {}));
+        return Ok(Payload::Blank(Blank::default()));
     }
     let command = translator.command(entry.index, &entry.data)?;
-    Ok(command.map_or(Payload::Blank(Blank {}), |command| {
+    Ok(command.map_or(Payload::Blank(Blank::default()), |command| {
         Payload::Command(command.encode_to_vec().into())
     }))
 }

@@ -122,7 +122,7 @@ fn joined(encoded: &[u8], more: &impl prost::Message) -> Bytes {
 /// Our form of the data of a normal entry of etcd.
 pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> anyhow::Result<Payload> {
     if entry.data.is_empty() {
-        return Ok(Payload::Blank(Blank {}));
+        return Ok(Payload::Blank(Blank::default()));
     }
     // A request of the v2 API has other fields under the same numbers, and no header.
     let relayed = names::decode::<RelayedRequest>(&entry.data, &[USER]).ok();

@@ -39,7 +39,7 @@ impl Peer {
     {
         let unanswered = Unanswered::default();
         let sent = unanswered.clone();
-        let mut takeover = Some(self.peers.takeover.clone());
+        let mut guard = Some(self.peers.guard.clone());
         let input = batch_commits(input, self.id, self.peers.reports.clone());
         // Each message of a leader that has stepped down would keep the member from voting.
         let candidacy = self.peers.candidacy.clone();
@@ -53,8 +53,8 @@ impl Peer {
                 answer_may_wait,
                 ..request.to_message()
             };
-            if let Some(takeover) = takeover.take() {
-                takeover.name_terms(&mut message);
+            if let Some(guard) = guard.take() {
+                guard.describe_leader(&mut message);
             }
             message
         });

@@ -22,9 +22,10 @@ pub struct Committed {
     seen: BTreeMap<(u64, u64), u64>,
 }
 
-fn content(entry: &Entry) -> Vec<u8> {
+pub fn content(entry: &Entry) -> Vec<u8> {
     match &entry.payload {
         EntryPayload::Blank => Vec::new(),
+        EntryPayload::TermStart(id) => id.to_be_bytes().into(),
         EntryPayload::Normal(data) => data.encoded().to_vec(),
         EntryPayload::Membership(membership) => format!("{membership:?}").into_bytes(),
         EntryPayload::EtcdChange(change) => format!("{change:?}").into_bytes(),
@@ -36,7 +37,7 @@ pub fn membership_of(entry: &Entry) -> Option<Membership> {
     let joint = match &entry.payload {
         EntryPayload::Membership(membership) => return Some(membership.clone()),
         EntryPayload::EtcdChange(change) => &change.membership,
-        EntryPayload::Blank | EntryPayload::Normal(_) => return None,
+        EntryPayload::Blank | EntryPayload::TermStart(_) | EntryPayload::Normal(_) => return None,
     };
     let sets = joint.get_joint_config();
     let (old, new) = (sets.first()?, sets.last()?);

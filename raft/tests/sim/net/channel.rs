@@ -6,10 +6,13 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use parking_lot::Mutex;
 use prost::Message;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use sternpost_proto::internal as pb;
-use sternpost_raft::peer::{Call, Caller, Incoming, PeerChannel, PeerError, Route, Transport};
+use sternpost_raft::peer::{
+    Call, Caller, Guard, Incoming, PeerChannel, PeerError, Route, Transport,
+};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     task::AbortHandle,
@@ -22,6 +25,7 @@ const WINDOW: usize = 32;
 pub struct Wire {
     pub net: Net,
     pub incarnation: u64,
+    pub guard: Mutex<Weak<Guard>>,
 }
 
 impl Transport for Wire {
@@ -30,7 +34,12 @@ impl Transport for Wire {
             net: self.net.clone(),
             incarnation: self.incarnation,
             caller: route.caller,
+            guard: self.guard.lock().clone(),
         })
+    }
+
+    fn set_guard(&self, guard: Weak<Guard>) {
+        *self.guard.lock() = guard;
     }
 }
 
@@ -38,6 +47,7 @@ struct Channel {
     net: Net,
     incarnation: u64,
     caller: Caller,
+    guard: Weak<Guard>,
 }
 
 /// Cancels the call when it is dropped.
@@ -80,9 +90,16 @@ fn decode<B: Message + Default>(bytes: Bytes) -> Result<B, PeerError> {
 }
 
 impl Channel {
+    fn history(&self) -> pb::History {
+        self.guard
+            .upgrade()
+            .map(|it| it.history())
+            .unwrap_or_default()
+    }
+
     fn unary<A: Message, B: Message + Default>(&self, method: Method, request: &A) -> Call<'_, B> {
         let (sender, reply) = oneshot::channel();
-        let content = Content::Request(method, request.encode_to_vec().into());
+        let content = Content::Request(method, request.encode_to_vec().into(), self.history());
         let (net, caller) = (self.net.clone(), self.caller);
         let call = net.with(|inner| {
             let call = inner.number();
@@ -129,10 +146,10 @@ impl Channel {
                 items,
                 credits: credits.clone(),
             };
+            let content = Content::Open(method, self.history());
             let call = net.with(|inner| {
                 let call = inner.number();
                 inner.reading.insert(call, reading);
-                let content = Content::Open(method);
                 inner.push(Packet {
                     caller,
                     call,

@@ -17,6 +17,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
+use sternpost_proto::internal::History;
 use sternpost_raft::peer::{Caller, Endpoint, PeerError};
 use tokio::{
     runtime::Handle,
@@ -46,9 +47,9 @@ type Body = Result<Bytes, PeerError>;
 /// The content of a packet.
 #[derive(Clone, Debug)]
 enum Content {
-    Request(Method, Bytes),
+    Request(Method, Bytes, History),
     Reply(Body),
-    Open(Method),
+    Open(Method, History),
     /// A stream message from the caller to the callee. `None` ends the stream.
     Up(Option<Bytes>),
     Cancel,
@@ -70,7 +71,7 @@ impl Packet {
     fn is_up(&self) -> bool {
         matches!(
             self.content,
-            Content::Request(..) | Content::Open(_) | Content::Up(_) | Content::Cancel
+            Content::Request(..) | Content::Open(..) | Content::Up(_) | Content::Cancel
         )
     }
 
@@ -78,7 +79,7 @@ impl Packet {
     fn trace(&self, now: u64, trace: &mut Trace) {
         let kind = std::mem::discriminant(&self.content);
         let bytes = match &self.content {
-            Content::Request(_, bytes)
+            Content::Request(_, bytes, _)
             | Content::Up(Some(bytes))
             | Content::Reply(Ok(bytes))
             | Content::Down(Some(Ok(bytes))) => bytes.as_ref(),
@@ -398,14 +399,16 @@ impl Inner {
             content,
         } = packet;
         match content {
-            Content::Request(method, bytes) => match self.hosts.get(&caller.to) {
-                Some(host) => serve::answer(net.clone(), host, caller, call, method, bytes),
+            Content::Request(method, bytes, history) => match self.hosts.get(&caller.to) {
+                Some(host) => {
+                    serve::answer(net.clone(), host, (caller, history), call, method, bytes)
+                }
                 None => self.handle_unreachable(caller, call),
             },
-            Content::Open(method) => match self.hosts.get(&caller.to) {
+            Content::Open(method, history) => match self.hosts.get(&caller.to) {
                 Some(host) => {
                     let (sender, receiver) = mpsc::unbounded_channel();
-                    serve::stream(net.clone(), host, caller, call, method, receiver);
+                    serve::stream(net.clone(), host, (caller, history), call, method, receiver);
                     self.serving.insert(call, (caller, sender));
                 }
                 None => {

@@ -21,14 +21,17 @@ fn encode<B: Message>(answer: Result<B, PeerError>) -> Body {
 pub(super) fn answer(
     net: Net,
     host: &Host,
-    caller: Caller,
+    (caller, history): (Caller, pb::History),
     call: u64,
     method: Method,
     bytes: Bytes,
 ) {
     let endpoint = host.endpoint.clone();
     host.runtime.spawn(async move {
-        let body = ask(&endpoint, &caller, method, bytes.clone()).await;
+        let body = match admit(&endpoint, &caller, &history, method) {
+            Ok(()) => ask(&endpoint, &caller, method, bytes.clone()).await,
+            Err(refusal) => Err(refusal),
+        };
         if method == Method::Vote {
             net.with(|inner| voted(&caller, &bytes, &body, &mut inner.claims));
         }
@@ -41,6 +44,20 @@ pub(super) fn answer(
             })
         });
     });
+}
+
+/// Begins a call as the gRPC service does.
+fn admit(
+    endpoint: &Endpoint,
+    caller: &Caller,
+    history: &pb::History,
+    method: Method,
+) -> Result<(), PeerError> {
+    match method {
+        Method::Append | Method::AppendOne => endpoint.admit_leader(caller, history),
+        Method::Members => Ok(()),
+        _ => endpoint.admit_call(caller, history),
+    }
 }
 
 async fn ask(endpoint: &Endpoint, caller: &Caller, method: Method, bytes: Bytes) -> Body {
@@ -59,14 +76,14 @@ async fn ask(endpoint: &Endpoint, caller: &Caller, method: Method, bytes: Bytes)
 pub(super) fn stream(
     net: Net,
     host: &Host,
-    caller: Caller,
+    (caller, history): (Caller, pb::History),
     call: u64,
     method: Method,
     requests: UnboundedReceiver<Body>,
 ) {
     let endpoint = host.endpoint.clone();
     host.runtime.spawn(async move {
-        let answers = match method {
+        let answers = admit(&endpoint, &caller, &history, method).and_then(|()| match method {
             Method::Append => {
                 let answers = endpoint.append(&caller, incoming(requests));
                 answers.map(|answers| answers.map(encode).boxed())
@@ -75,7 +92,7 @@ pub(super) fn stream(
                 let answers = endpoint.propose(&caller, incoming(requests));
                 answers.map(|answers| answers.map(encode).boxed())
             }
-        };
+        });
         let send = |content| {
             net.with(|inner| {
                 inner.push(Packet {
@@ -111,7 +128,7 @@ fn incoming<A: Message + Default + 'static>(
 /// Records a claim of leadership for the invariants, if the message contains one.
 pub(super) fn record_leader(caller: &Caller, content: &Content, claims: &mut Vec<Claim>) {
     let bytes = match content {
-        Content::Up(Some(bytes)) | Content::Request(Method::AppendOne, bytes) => bytes,
+        Content::Up(Some(bytes)) | Content::Request(Method::AppendOne, bytes, _) => bytes,
         _ => return,
     };
     // The message may be a batch of proposals instead. Such a batch is ignored, because it doesn't
@@ -155,15 +172,15 @@ pub(super) fn describe(packet: &Packet) -> String {
     }
     let (from, to) = packet.link();
     let text = match &packet.content {
-        Content::Request(Method::Vote, bytes) => read::<pb::VoteRequest>(bytes),
-        Content::Request(Method::AppendOne, bytes) => read::<pb::AppendRequest>(bytes),
+        Content::Request(Method::Vote, bytes, _) => read::<pb::VoteRequest>(bytes),
+        Content::Request(Method::AppendOne, bytes, _) => read::<pb::AppendRequest>(bytes),
         Content::Up(Some(bytes)) => {
             read::<pb::AppendRequest>(bytes).or_else(|| read::<pb::ForwardedProposals>(bytes))
         }
         other => Some(format!("{other:?}")),
     };
     let kind = match &packet.content {
-        Content::Request(method, _) => format!("{method:?}"),
+        Content::Request(method, ..) => format!("{method:?}"),
         Content::Up(_) => "Up".into(),
         _ => String::new(),
     };

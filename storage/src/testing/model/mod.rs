@@ -81,7 +81,7 @@ impl Model {
         let events_before = self.events.len();
         let mut changes = Vec::new();
         let response = match &entry.payload {
-            EntryPayload::Blank => Ok(Response::Empty),
+            EntryPayload::Blank | EntryPayload::TermStart(_) => Ok(Response::Empty),
             EntryPayload::Membership(stored) => Ok(self.set_members(stored, &mut changes)),
             EntryPayload::Command(command) => {
                 let verb = command

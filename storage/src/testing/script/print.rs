@@ -55,7 +55,7 @@ pub(super) fn step_text(step: &Step) -> String {
 
 fn payload_text(payload: &EntryPayload) -> String {
     match payload {
-        EntryPayload::Blank => "blank".to_owned(),
+        EntryPayload::Blank | EntryPayload::TermStart(_) => "blank".to_owned(),
         EntryPayload::Membership(stored) => members(stored),
         EntryPayload::Command(command) => {
             let verb_text = verb(command.verb.as_ref().expect("scripts hold known commands"));

@@ -35,25 +35,25 @@ impl Acknowledgements {
     }
 
     /// Records an acknowledgement of `member`.
-    pub(super) fn note(&self, member: u64, acknowledged: Acknowledged) {
+    pub(crate) fn note(&self, member: u64, acknowledged: Acknowledged) {
         self.update(member, |known| {
             known.acknowledged = known.acknowledged.max(acknowledged);
         });
     }
 
     /// Sets whether `member` is running on an older copy of its data.
-    pub(super) fn set_lost_data(&self, member: u64, has_lost_data: bool) {
+    pub(crate) fn set_lost_data(&self, member: u64, has_lost_data: bool) {
         self.update(member, |known| known.has_lost_data = has_lost_data);
     }
 
     /// The last acknowledgement of `member`, if one is known.
-    pub(super) fn of(&self, member: u64) -> Option<Acknowledged> {
+    pub(crate) fn of(&self, member: u64) -> Option<Acknowledged> {
         let members = self.0.lock();
         members.get(&member).map(|known| known.acknowledged)
     }
 
     /// The last acknowledgement of `member`, if it has lost that data.
-    pub(super) fn lost_by(&self, member: u64) -> Option<Acknowledged> {
+    pub(crate) fn lost_by(&self, member: u64) -> Option<Acknowledged> {
         let members = self.0.lock();
         let known = members.get(&member).filter(|known| known.has_lost_data)?;
         Some(known.acknowledged)
@@ -75,7 +75,7 @@ pub(crate) async fn own(log: &LogStore) -> io::Result<Acknowledged> {
 }
 
 /// The last entry that the log holds durably.
-pub(super) async fn durable(log: &LogStore) -> Option<LogId> {
+pub(crate) async fn durable(log: &LogStore) -> Option<LogId> {
     let index = log.durable().index()?;
     let mut log = log.clone();
     let last = log.get_log_state().await.ok()?.last_log_id?;

@@ -6,6 +6,7 @@
 //! restored, or that the directory belongs to another member. Otherwise the member stays out of
 //! consensus until `consensus::startup_check` has heard from every voter.
 
+use super::Refusal;
 use crate::types::{Acknowledged, OpenError, log_id};
 use std::{
     io,
@@ -33,8 +34,7 @@ impl DataLocation {
     }
 
     /// Writes the note, because the data ends at `found` although the member has acknowledged more.
-    /// Returns the error text for the operator.
-    pub(crate) fn mark_stale(&self, found: Acknowledged, acknowledged: Acknowledged) -> String {
+    pub(super) fn mark_stale(&self, found: Acknowledged, acknowledged: Acknowledged) -> Refusal {
         if let Err(error) = self.write(acknowledged) {
             // A failure to write the note is not fatal. The other members also know what this
             // member acknowledged, and it asks them again at its next start.
@@ -45,7 +45,7 @@ impl DataLocation {
     }
 
     /// Returns the refusal of an earlier run, unless the data has been replaced since.
-    pub(crate) fn check(&self, found: Acknowledged) -> Result<Option<String>, OpenError> {
+    pub(crate) fn check(&self, found: Acknowledged) -> Result<Option<Refusal>, OpenError> {
         let noted = self.read().map_err(|error| self.failed(error))?;
         let Some((member, acknowledged)) = noted else {
             return Ok(None);
@@ -71,34 +71,28 @@ impl DataLocation {
         }
     }
 
-    fn describe(&self, found: Acknowledged, acknowledged: Acknowledged) -> String {
-        let Self {
-            member,
-            wal,
-            parent,
-        } = self;
-        let log = match wal.starts_with(parent) {
-            true => String::new(),
-            false => format!(" and {}", wal.display()),
-        };
-        format!(
-            "the data directory {}{log} holds an older copy of the data of member {member:x}: it ends at {found}, \
-             but the member has acknowledged {acknowledged}; remove the member (etcdctl member remove {member:x}), \
-             clear the directory and add the member again; without a quorum, stop all members and then start all of \
-             them, or start the one with the newest data once with --force-new-cluster",
-            parent.display()
-        )
+    fn describe(&self, found: Acknowledged, acknowledged: Acknowledged) -> Refusal {
+        let (parent, wal) = (self.parent.display(), self.wal.display());
+        Refusal::OlderCopy {
+            place: match self.wal.starts_with(&self.parent) {
+                true => parent.to_string(),
+                false => format!("{parent} and {wal}"),
+            },
+            member: self.member,
+            found,
+            acknowledged,
+        }
     }
 
-    /// Returns the error message for an outdated migration: the data was migrated from etcd, but
-    /// etcd has served the cluster again since then.
-    pub(crate) fn describe_takeover(&self, own: u64, theirs: u64) -> String {
-        let (parent, wal) = (self.parent.display(), self.wal.display());
-        format!(
-            "{parent} holds data that was taken over from etcd in its term {own}, but etcd has served this cluster \
-             again since, up to term {theirs}; move {parent}/state* and {wal}/*.log away and start this member again: it \
-             then migrates etcd's current data and gets any missing entries from the other members"
-        )
+    /// The refusal of data that was taken over in etcd's term `own`, although etcd has since reached
+    /// `theirs`.
+    pub(super) fn describe_takeover(&self, own: u64, theirs: u64) -> Refusal {
+        Refusal::OutdatedTakeover {
+            parent: self.parent.display().to_string(),
+            wal: self.wal.display().to_string(),
+            own,
+            theirs,
+        }
     }
 
     fn note(&self) -> PathBuf {
@@ -151,7 +145,8 @@ mod tests {
         let old = state(3, Some(log_id(2, 8)));
         for acknowledged in [state(3, Some(log_id(3, 99))), state(4, None)] {
             assert_eq!(place.check(old).unwrap(), None);
-            let text = place.mark_stale(old, acknowledged);
+            let refusal = place.mark_stale(old, acknowledged);
+            let text = refusal.to_string();
             for part in [
                 "member remove ab",
                 dir.path().to_str().unwrap(),
@@ -160,7 +155,7 @@ mod tests {
                 assert!(text.contains(part), "{text}");
             }
             for _ in 0..2 {
-                assert_eq!(place.check(old).unwrap().as_ref(), Some(&text));
+                assert_eq!(place.check(old).unwrap().as_ref(), Some(&refusal));
             }
             assert_eq!(place.check(acknowledged).unwrap(), None);
         }

@@ -5,73 +5,51 @@
 //! acknowledge anything until the other members have reported what it acknowledged earlier.
 //! `consensus::startup_check` asks them. Until then, votes and acknowledgements wait here.
 
-use super::transport::PeerError;
-use crate::{
-    state::DataLocation,
-    status::FaultReporter,
-    types::{Acknowledged, LogId},
-};
+use super::Refusal;
+use crate::types::LogId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
 /// The progress of the startup check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     /// The other voters are being asked. This member must not vote or acknowledge entries.
+    #[default]
     Asking,
     /// This member takes part in consensus, although not every voter has answered.
     Cleared,
     /// All voters have answered, and none reported an acknowledgement that this member has lost.
     Settled,
-    /// The data is an older copy, so this member stops.
+    /// The guard has stopped this member.
     Refused,
 }
 
-/// The permission to take part in consensus, and the data that it depends on.
+/// The permission to take part in consensus. It is not granted at first.
+#[derive(Default)]
 pub(crate) struct ConsensusPermit {
     phase: watch::Sender<Phase>,
     /// Running voters whose log was longer than this member's in their first response, each with
     /// its last entry at that time.
     ahead: Mutex<BTreeMap<u64, LogId>>,
     /// Set while the data is marked as an older copy by an earlier run.
-    earlier_refusal: Mutex<Option<String>>,
-    place: DataLocation,
-    faults: FaultReporter,
+    earlier_refusal: Mutex<Option<Refusal>>,
 }
 
 impl ConsensusPermit {
-    /// Creates the permit for the data at `place`. It is not granted yet.
-    pub(crate) fn new(place: DataLocation, faults: FaultReporter) -> Self {
-        Self {
-            phase: watch::Sender::new(Phase::Asking),
-            ahead: Mutex::default(),
-            earlier_refusal: Mutex::default(),
-            place,
-            faults,
-        }
-    }
-
     /// Why an earlier run has refused this data, if it has.
-    pub(crate) fn earlier_refusal(&self) -> Option<String> {
+    pub(crate) fn earlier_refusal(&self) -> Option<Refusal> {
         self.earlier_refusal.lock().clone()
     }
 
-    pub(crate) fn set_earlier_refusal(&self, text: Option<String>) {
-        *self.earlier_refusal.lock() = text;
+    pub(crate) fn set_earlier_refusal(&self, refusal: Option<Refusal>) {
+        *self.earlier_refusal.lock() = refusal;
     }
 
-    /// Removes the mark of an earlier run, because this member has all entries that still exist.
-    pub(crate) fn lift_earlier_refusal(&self) {
-        if *self.phase.borrow() == Phase::Refused || self.earlier_refusal.lock().take().is_none() {
-            return;
-        }
-        match self.place.accept() {
-            Ok(()) => tracing::warn!(
-                "startup check: this member was rolled back, and continues with the newest data that any voter has"
-            ),
-            Err(error) => self.faults.raise(&error.to_string()),
-        }
+    /// Ends the refusal of an earlier run, unless this run has refused the data too. Returns whether
+    /// it has ended one.
+    pub(super) fn take_earlier_refusal(&self) -> bool {
+        *self.phase.borrow() != Phase::Refused && self.earlier_refusal.lock().take().is_some()
     }
 
     /// Grants the permission, unless the data was refused.
@@ -99,48 +77,24 @@ impl ConsensusPermit {
         matches!(*self.phase.borrow(), Phase::Cleared | Phase::Settled)
     }
 
+    pub(super) fn is_settled(&self) -> bool {
+        *self.phase.borrow() == Phase::Settled
+    }
+
     /// Waits until the permission is granted, which happens once the startup check has asked the
     /// other voters.
-    pub(super) async fn given(&self) -> Result<(), PeerError> {
+    pub(crate) async fn given(&self) -> Result<(), Refusal> {
         let mut phase = self.phase.subscribe();
         let known = phase.wait_for(|phase| *phase != Phase::Asking).await;
         match known.map(|phase| *phase) {
             Ok(Phase::Cleared | Phase::Settled) => Ok(()),
-            _ => Err(PeerError::Unreachable("the member is stopping".into())),
+            _ => Err(Refusal::Stopping),
         }
     }
 
-    /// Checks that this member has not lost data. `own` is the term and last entry in its data.
-    /// `acknowledged` is the term and entry that, according to another member, this member has
-    /// acknowledged. `own` must not be older than `acknowledged`.
-    pub(crate) fn compare(
-        &self,
-        own: Acknowledged,
-        acknowledged: Acknowledged,
-    ) -> Result<(), PeerError> {
-        if own >= acknowledged || *self.phase.borrow() == Phase::Settled {
-            return Ok(());
-        }
-        Err(self.refuse(own, acknowledged))
-    }
-
-    /// Stops this member, because its data is an older copy.
-    pub(super) fn refuse(&self, own: Acknowledged, acknowledged: Acknowledged) -> PeerError {
+    /// Withdraws the permission for good.
+    pub(super) fn refuse(&self) {
         self.phase.send_replace(Phase::Refused);
-        self.stop(self.place.mark_stale(own, acknowledged))
-    }
-
-    /// Stops this member, because its data is older than etcd's. The data was migrated from etcd's
-    /// log at term `own`, but etcd later served the cluster again and reached term `theirs`.
-    pub(super) fn refuse_takeover(&self, own: u64, theirs: u64) -> PeerError {
-        self.stop(self.place.describe_takeover(own, theirs))
-    }
-
-    /// Stops this member with an error for the operator.
-    pub(crate) fn stop(&self, text: String) -> PeerError {
-        self.phase.send_replace(Phase::Refused);
-        self.faults.raise(&text);
-        PeerError::Broken(text)
     }
 
     /// Records that the log of voter `id` ends at `end`, beyond the end of this member's log. Pass
@@ -176,42 +130,21 @@ impl ConsensusPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Observer, log_id};
-    use std::{path::Path, sync::Arc};
-
-    struct Quiet;
-
-    impl Observer for Quiet {
-        fn fatal(&self, _: &str) {}
-    }
-
-    fn permit() -> ConsensusPermit {
-        let place = DataLocation::new(1, Path::new("/nowhere/wal"), Path::new("/nowhere/state"));
-        ConsensusPermit::new(place, FaultReporter::new(Arc::default(), Arc::new(Quiet)))
-    }
-
-    fn state(term: u64, index: u64) -> Acknowledged {
-        Acknowledged {
-            term,
-            last: Some(log_id(term, index)),
-        }
-    }
+    use crate::types::log_id;
 
     #[tokio::test]
     async fn refused_data_never_takes_part() {
-        let permit = permit();
-        permit.compare(state(2, 5), state(2, 5)).unwrap();
-        permit.compare(state(2, 5), state(2, 6)).unwrap_err();
+        let permit = ConsensusPermit::default();
+        permit.refuse();
         permit.grant();
         permit.settle();
         assert!(!permit.is_granted());
         permit.given().await.unwrap_err();
-        assert!(permit.faults.counters().has_failed());
     }
 
     #[tokio::test]
     async fn a_candidate_gets_no_vote_if_a_running_voter_has_a_longer_log() {
-        let permit = permit();
+        let permit = ConsensusPermit::default();
         permit.grant();
         permit.given().await.unwrap();
         let last = |index| Some(log_id(2, index));

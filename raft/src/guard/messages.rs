@@ -1,0 +1,252 @@
+//! The checks for each kind of message.
+
+use super::{
+    Caller, Guard, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, acknowledged, earlier_versions, history,
+    takeover,
+};
+use crate::types::{
+    Acknowledged, Identity, LogId,
+    codec::{log_id_from_message, log_id_to_message},
+    log_id,
+    membership::is_removed,
+};
+use sternpost_proto::internal::{self as pb, History, log_entry::Payload};
+
+type Checked<T = ()> = Result<T, Refusal>;
+
+/// The calls of other members.
+impl Guard {
+    /// Any message.
+    pub(crate) fn caller(&self, caller: &Caller) -> Checked {
+        let Identity {
+            member_id,
+            cluster_id,
+        } = self.parts.identity;
+        if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&caller.protocol) {
+            return Err(Refusal::Protocol(caller.protocol));
+        }
+        if caller.cluster_id != cluster_id {
+            let (theirs, own) = (caller.cluster_id, cluster_id);
+            return Err(Refusal::OtherCluster { theirs, own });
+        }
+        if caller.to != member_id {
+            let (to, own) = (caller.to, member_id);
+            return Err(Refusal::OtherAddressee { to, own });
+        }
+        if caller.from == member_id {
+            return Err(Refusal::OwnId(member_id));
+        }
+        earlier_versions::admit(self, caller)?;
+        if is_removed(&self.parts.reads, caller.from) {
+            return Err(Refusal::Removed);
+        }
+        let (level, supported) = (
+            self.parts.reads.view().feature_level(),
+            caller.feature_level,
+        );
+        match supported < level {
+            true => Err(Refusal::FeatureLevel { level, supported }),
+            false => Ok(()),
+        }
+    }
+
+    /// The beginning of a call, which has the caller's history.
+    pub(crate) fn call(&self, caller: &Caller, theirs: &History) -> Checked {
+        let own = self.history();
+        match self.caller(caller) {
+            Err(Refusal::Removed) if history::has_writes_missing_from(theirs, &own) => {
+                Err(Refusal::RemovedWithWrites)
+            }
+            Ok(()) if history::conflict(&own, theirs) => Err(self.other_history(caller.from)),
+            checked => checked,
+        }
+    }
+
+    /// The beginning of a leader's stream of entries, heartbeats or snapshot files.
+    pub(crate) fn leaders_call(&self, caller: &Caller, theirs: &History) -> Checked {
+        match self.call(caller, theirs) {
+            Ok(()) => earlier_versions::admit_leader(self, caller),
+            Err(Refusal::OtherHistory { .. }) => Err(self.refuse_leader(caller.from)),
+            refused => refused,
+        }
+    }
+
+    /// A message with entries. Returns the leader's term.
+    pub(crate) fn append(&self, caller: &Caller, request: &pb::AppendRequest) -> Checked<u64> {
+        let term = own_term(request.vote.as_ref(), caller)?;
+        takeover::admit_leader(self, request)?;
+        if (self.lacks_committed(term, request) || self.repeats_term(request))
+            && !(self.parts.is_mixed)()
+        {
+            return Err(self.refuse_leader(caller.from));
+        }
+        Ok(term)
+    }
+
+    /// A heartbeat. Returns the leader's term once this member may take part in consensus.
+    pub(crate) async fn heartbeat(
+        &self,
+        caller: &Caller,
+        request: &pb::AppendRequest,
+    ) -> Checked<u64> {
+        let term = self.append(caller, request)?;
+        self.note(caller, term, request.leader_holds.as_ref());
+        self.permit.given().await?;
+        Ok(term)
+    }
+
+    /// A request for a vote or a pre-vote. Returns its term once this member may vote.
+    ///
+    /// `has_heard_leader` says whether a leader has called since the start. The candidate may then
+    /// have seen this member during the current run, which is no sign of lost data.
+    pub(crate) async fn vote(
+        &self,
+        caller: &Caller,
+        request: &pb::VoteRequest,
+        has_heard_leader: bool,
+    ) -> Checked<u64> {
+        let term = own_term(request.vote.as_ref(), caller)?;
+        takeover::compare(self, request.etcd_term)?;
+        if request.addressee_has_run && self.parts.log.is_new() && !has_heard_leader {
+            let (member, witness) = (self.parts.identity.member_id, caller.from);
+            return Err(self.stop(Refusal::EmptyLog { member, witness }));
+        }
+        self.has_kept(request.addressee_acknowledged.as_ref())
+            .await?;
+        self.permit.given().await?;
+        if !request.pre_vote {
+            self.note(caller, term, None);
+        }
+        let last = request.last.as_ref().map(log_id_from_message);
+        match self.permit.prefers_another(caller.from, last) {
+            true => Err(Refusal::PrefersAnother),
+            false => Ok(term),
+        }
+    }
+
+    /// The leader's request to take over.
+    pub(crate) async fn transfer(
+        &self,
+        caller: &Caller,
+        request: &pb::TransferLeaderRequest,
+    ) -> Checked {
+        own_term(request.from.as_ref(), caller)?;
+        self.permit.given().await?;
+        match request.to == self.parts.identity.member_id {
+            true => Ok(()),
+            false => Err(Refusal::OtherSuccessor),
+        }
+    }
+
+    /// The beginning of a snapshot.
+    pub(crate) fn snapshot(&self) -> Checked {
+        match self.permit.is_granted() {
+            true => Ok(()),
+            false => Err(Refusal::Starting),
+        }
+    }
+}
+
+/// This member's own calls, and their answers.
+impl Guard {
+    /// Adds the evidence that [`Self::append`] needs to a heartbeat or the first request of a stream.
+    pub(crate) fn describe_leader(&self, request: &mut pb::AppendRequest) {
+        takeover::name_terms(&self.parts.reads.view(), request);
+        request.leader_last = self.parts.log.marks().last.as_ref().map(log_id_to_message);
+    }
+
+    /// The etcd term up to which this member's data was taken over; 0 if it never was etcd's.
+    pub(crate) fn etcd_term(&self) -> u64 {
+        takeover::etcd_term(&self.parts.reads.view())
+    }
+
+    /// A vote, granted or not.
+    pub(crate) fn vote_answer(&self, answer: &pb::VoteResponse) -> Checked {
+        takeover::compare(self, answer.etcd_term)
+    }
+
+    /// The answer of a voter to `Members`. Returns false if the voter has another history, so that
+    /// nothing else in the answer counts. An error means that this member stops.
+    pub(crate) fn members_answer(&self, answer: &pb::MembersResponse) -> Checked<bool> {
+        takeover::compare(self, answer.etcd_term)?;
+        let conflicts = |theirs| history::conflict(&self.history(), theirs);
+        Ok(!answer.history.as_ref().is_some_and(conflicts))
+    }
+
+    /// Stops this member if it lacks a term or an entry that another member says it has acknowledged.
+    pub(crate) async fn has_kept(&self, acknowledged: Option<&pb::Acknowledged>) -> Checked {
+        let Some(acknowledged) = acknowledged.map(Acknowledged::from_message) else {
+            return Ok(());
+        };
+        let own = acknowledged::own(&self.parts.log).await;
+        let own = own.map_err(|_closed| Refusal::Stopping)?;
+        match own >= acknowledged || self.permit.is_settled() {
+            true => Ok(()),
+            false => Err(self.stop_older_copy(own, acknowledged)),
+        }
+    }
+}
+
+impl Guard {
+    /// Records that the caller takes part in `term` and that its log holds `last` durably. If the
+    /// caller later loses that data, this record reveals the loss.
+    pub(crate) fn note(&self, caller: &Caller, term: u64, last: Option<&pb::LogId>) {
+        let last = last.map(log_id_from_message);
+        self.acknowledged
+            .note(caller.from, Acknowledged { term, last });
+    }
+
+    /// Refuses a leader that has another history. That alone never stops this member, because the
+    /// leader may be a copy.
+    pub(crate) fn refuse_leader(&self, leader: u64) -> Refusal {
+        self.foreign_leader.send_replace(leader);
+        self.other_history(leader)
+    }
+
+    fn other_history(&self, caller: u64) -> Refusal {
+        let own = self.parts.identity.member_id;
+        self.report(Refusal::OtherHistory { caller, own })
+    }
+
+    /// The last entry that is known to be committed, and this member's term.
+    fn committed(&self) -> Option<(LogId, u64)> {
+        let applied = self.parts.reads.view().applied();
+        let applied = applied.map(|mark| log_id(mark.term, mark.index));
+        let marks = self.parts.log.marks();
+        let term = marks.vote.map_or(0, |vote| vote.leader_id.term);
+        Some((applied.max(marks.committed)?, term))
+    }
+
+    /// Whether the leader of `term` lacks an entry that is committed here. openraft would take it as
+    /// matching. A deposed leader may well lack it, but openraft rejects that leader.
+    fn lacks_committed(&self, term: u64, request: &pb::AppendRequest) -> bool {
+        let Some((committed, own_term)) = self.committed() else {
+            return false;
+        };
+        let entries = request.entries.iter().filter_map(|entry| entry.log_id);
+        let mut named = entries.chain(request.previous).chain(request.leader_last);
+        let contradicts =
+            named.any(|id| !history::fit_one_log(log_id_from_message(&id), committed));
+        // In its own term, the leader may have sent later entries on another stream.
+        let is_short = |last: pb::LogId| term > own_term && last.index < committed.index;
+        term >= own_term && contradicts || request.leader_last.is_some_and(is_short)
+    }
+
+    /// Whether an entry begins a term that has had another ID here. The stream may have been opened
+    /// before the leader wrote that entry.
+    fn repeats_term(&self, request: &pb::AppendRequest) -> bool {
+        let repeats = |entry: &pb::LogEntry| match (&entry.payload, entry.log_id) {
+            (Some(Payload::Blank(blank)), Some(id)) if blank.term_id != 0 => {
+                history::has_other_id(&self.history(), id.term, blank.term_id)
+            }
+            _ => false,
+        };
+        request.entries.iter().any(repeats)
+    }
+}
+
+/// Leaders and candidates only send votes for themselves.
+fn own_term(vote: Option<&pb::Vote>, caller: &Caller) -> Checked<u64> {
+    let own = vote.filter(|vote| vote.node_id == caller.from);
+    own.map(|vote| vote.term).ok_or(Refusal::ForeignVote)
+}

@@ -1,0 +1,150 @@
+//! The guard: decides which messages of other members this one believes, and whether its own data
+//! may take part in consensus.
+//!
+//! Raft assumes that no member forgets anything, and that a term has one leader. Backups, reverted
+//! disks and clones break both assumptions, so each message passes the guard before raft sees it.
+//! docs/internals/guard.md lists the messages, their checks and their tests.
+//!
+//! - `messages`: one method for each kind of message. `refusal`: the reasons, with their remedies.
+//! - `history`: whether two members have one history. `caller`: the origin of a call.
+//! - `acknowledged`, `permit`, `older_copy`: whether this member has lost acknowledged data.
+//! - `takeover`: whether its data is older than etcd's.
+//! - `earlier_versions`: the checks for members and data without the IDs of their terms.
+//!
+//! Only [`Guard::stop`] stops the member.
+
+pub(crate) mod acknowledged;
+mod caller;
+mod earlier_versions;
+pub(crate) mod history;
+mod messages;
+mod older_copy;
+mod permit;
+mod refusal;
+mod takeover;
+
+pub(crate) use self::{
+    acknowledged::Acknowledgements, older_copy::DataLocation, permit::ConsensusPermit,
+    refusal::Refusal,
+};
+pub use self::{
+    caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
+    earlier_versions::Origin,
+};
+
+use crate::{
+    status::FaultReporter,
+    types::{Acknowledged, Identity},
+    wal::LogStore,
+};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use sternpost_proto::internal::History;
+use sternpost_storage::ReadHandle;
+use tokio::sync::watch;
+
+/// The parts of the node that the guard uses.
+pub(crate) struct GuardParts {
+    pub(crate) identity: Identity,
+    pub(crate) reads: ReadHandle,
+    pub(crate) log: LogStore,
+    pub(crate) place: DataLocation,
+    pub(crate) faults: FaultReporter,
+    /// Whether the cluster may have etcd members.
+    pub(crate) is_mixed: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// Checks the messages of other members.
+pub struct Guard {
+    parts: GuardParts,
+    pub(crate) permit: Arc<ConsensusPermit>,
+    /// The last term and entry that each other member has acknowledged.
+    pub(crate) acknowledged: Arc<Acknowledgements>,
+    /// The last leader that was refused for its history. `consensus::minority` finds out which side
+    /// has the quorum.
+    pub(crate) foreign_leader: watch::Sender<u64>,
+    /// The refusals of other histories that were logged.
+    reported: Mutex<Vec<Refusal>>,
+}
+
+/// A caller may claim any ID, so the number of logged refusals needs a limit.
+const REPORTED_MAX: usize = 64;
+
+impl Guard {
+    pub(crate) fn new(parts: GuardParts) -> Self {
+        let applied = parts.reads.view().applied();
+        let unapplied = applied.map_or(0, |mark| mark.index + 1);
+        if let Err(error) = parts.log.load_term_starts(unapplied) {
+            parts.faults.raise(&format!("raft log: {error}"));
+        }
+        Self {
+            parts,
+            permit: Arc::default(),
+            acknowledged: Arc::default(),
+            foreign_leader: watch::Sender::new(0),
+            reported: Mutex::default(),
+        }
+    }
+
+    /// This member's history. Empty while the cluster may have etcd members, which drop the IDs.
+    pub fn history(&self) -> History {
+        if (self.parts.is_mixed)() {
+            return History::default();
+        }
+        // In this order, a term that is being applied is in at least one list.
+        let mut logged = self.parts.log.term_starts();
+        let applied = self.parts.reads.view().terms();
+        logged.retain(|start| applied.last().is_none_or(|it| it.last < start.first));
+        History { applied, logged }
+    }
+
+    /// How this member's log began.
+    pub fn origin(&self) -> Origin {
+        earlier_versions::origin(&self.parts)
+    }
+
+    /// Whether this member has changed keys since its history has left `theirs`.
+    pub fn has_writes_missing_from(&self, theirs: &History) -> bool {
+        history::has_writes_missing_from(&self.history(), theirs)
+    }
+
+    /// Stops a removed member that would otherwise retire writes that its remover lacks.
+    pub fn stop_instead_of_retiring(&self) {
+        self.stop(Refusal::RemoverLacksWrites);
+    }
+
+    /// Stops this member, with the refusal as the error for the operator.
+    pub(crate) fn stop(&self, refusal: Refusal) -> Refusal {
+        self.permit.refuse();
+        self.parts.faults.raise(&refusal.to_string());
+        Refusal::Stopped(Box::new(refusal))
+    }
+
+    /// Stops this member, because its data ends at `own` although it has acknowledged more.
+    pub(crate) fn stop_older_copy(&self, own: Acknowledged, acknowledged: Acknowledged) -> Refusal {
+        self.stop(self.parts.place.mark_stale(own, acknowledged))
+    }
+
+    /// Removes the mark of an earlier run, because this member has all entries that still exist.
+    pub(crate) fn lift_earlier_refusal(&self) {
+        if !self.permit.take_earlier_refusal() {
+            return;
+        }
+        match self.parts.place.accept() {
+            Ok(()) => tracing::warn!(
+                "startup check: this member was rolled back, and continues with the newest data that any voter has"
+            ),
+            Err(error) => self.parts.faults.raise(&error.to_string()),
+        }
+    }
+
+    /// Logs a refusal once, because the refused member keeps calling.
+    fn report(&self, refusal: Refusal) -> Refusal {
+        let mut reported = self.reported.lock();
+        if reported.len() < REPORTED_MAX && !reported.contains(&refusal) {
+            tracing::error!("{refusal}");
+            reported.push(refusal.clone());
+        }
+        refusal
+    }
+}

@@ -1,0 +1,130 @@
+//! The terms of the applied entries, by which members tell histories apart (docs/adr/0042).
+//!
+//! Earlier versions apply entries without recording their terms. So the list may have gaps, is not
+//! part of the state digest, and no other state may depend on it.
+
+use crate::{
+    Entry, EntryPayload, EtcdMembers, Fault, LogMark, ReadView,
+    backend::{Read, get_owned},
+    mvcc::writer::Writer,
+    schema::{Family, corrupt, meta},
+};
+use prost::Message as _;
+use sternpost_proto::internal::{History, TermSpan};
+
+/// The maximum number of stored terms. Calls between members carry them, at about 25 bytes each.
+const TERMS_MAX: usize = 64;
+/// The oldest terms are never dropped, because they tell separately founded clusters apart.
+const OLDEST_KEPT: usize = 4;
+
+/// Records the term of an entry that is about to be applied, if it is a new one. The positions in a
+/// store that came from etcd are left out until the cluster has no etcd members.
+#[inline]
+pub(crate) fn note(writer: &mut Writer, entry: &Entry) {
+    if let Some(before) = writer.state.applied
+        && before.term != entry.mark.term
+        && writer.cluster.etcd_members == EtcdMembers::None
+    {
+        begin(writer, before, entry);
+    }
+}
+
+#[cold]
+fn begin(writer: &mut Writer, before: LogMark, entry: &Entry) {
+    let revision = writer.state.revision;
+    let mut applied = up_to(&writer.cluster.terms, before, revision);
+    let id = match entry.payload {
+        EntryPayload::TermStart(id) => id,
+        _ => 0,
+    };
+    applied.push(span(entry.mark, id, revision));
+    while applied.len() > TERMS_MAX {
+        applied.remove(OLDEST_KEPT);
+    }
+    let logged = Vec::new();
+    let row = History { applied, logged };
+    writer.overlay.put_meta(meta::TERMS, &row.encode_to_vec());
+    writer.cluster.terms = row.applied.into();
+}
+
+/// The stored terms, continued to the last applied entry.
+fn up_to(stored: &[TermSpan], applied: LogMark, revision: i64) -> Vec<TermSpan> {
+    let mut terms = stored.to_vec();
+    match terms.last_mut().filter(|it| it.term == applied.term) {
+        Some(newest) => (newest.last, newest.revision) = (applied.index, revision),
+        None => terms.push(span(applied, 0, revision)),
+    }
+    terms
+}
+
+fn span(mark: LogMark, id: u64, revision: i64) -> TermSpan {
+    TermSpan {
+        term: mark.term,
+        id,
+        first: mark.index,
+        last: mark.index,
+        revision,
+    }
+}
+
+pub(crate) fn load(read: &dyn Read) -> Result<Vec<TermSpan>, Fault> {
+    let row = get_owned(read, Family::Meta, meta::TERMS)?.unwrap_or_default();
+    let stored = History::decode(&row[..]);
+    let stored = stored.map_err(|error| corrupt(Family::Meta, meta::TERMS, &error.to_string()))?;
+    Ok(stored.applied)
+}
+
+impl ReadView {
+    /// The terms of the applied entries, oldest first. Empty while there may be etcd members.
+    pub fn terms(&self) -> Vec<TermSpan> {
+        match self.applied() {
+            Some(applied) if self.etcd_members() == EtcdMembers::None => {
+                up_to(&self.cluster().terms, applied, self.revision())
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{StateMachine, backend::Memory};
+    use std::sync::Arc;
+
+    #[test]
+    fn the_oldest_and_the_newest_terms_survive_a_restart() {
+        let backend = Arc::new(Memory::default());
+        let mut machine = StateMachine::on(backend.clone()).unwrap();
+        let entries = (1..200).map(|index| Entry {
+            mark: LogMark {
+                term: index / 2,
+                index,
+            },
+            payload: match index % 2 {
+                0 => EntryPayload::TermStart(1000 + index),
+                _ => EntryPayload::Blank,
+            },
+            is_awaited: false,
+        });
+        machine.apply_batch(&entries.collect::<Vec<_>>()).unwrap();
+        drop(machine);
+        let view = StateMachine::on(backend).unwrap().read_handle().view();
+        let terms = view.terms().into_iter();
+        let terms: Vec<_> = terms
+            .map(|it| (it.term, it.id, it.first, it.last))
+            .collect();
+        assert_eq!(terms.len(), TERMS_MAX);
+        assert_eq!(terms[..2], [(0, 0, 1, 1), (1, 1002, 2, 3)]);
+        assert_eq!(terms[OLDEST_KEPT], (40, 1080, 80, 81));
+        assert_eq!(terms.last(), Some(&(99, 1198, 198, 199)));
+    }
+
+    #[test]
+    fn entries_that_an_earlier_version_has_applied_leave_a_gap() {
+        let mark = |term, index| LogMark { term, index };
+        let stored = span(mark(2, 5), 7, 1);
+        let terms = up_to(&[stored], mark(4, 90), 3);
+        assert_eq!(terms, [stored, span(mark(4, 90), 0, 3)]);
+    }
+}
