@@ -32,6 +32,8 @@ pub(super) struct Http2 {
     tasks: ConnectionTasks,
     /// Ends with the last handle, so that its call doesn't keep the connection open.
     _watcher: Option<Arc<AbortOnDropHandle<()>>>,
+    /// Whether one of the member's URLs led to the server.
+    pub(super) is_listed: bool,
 }
 
 /// Runs hyper's tasks until the token is cancelled.
@@ -46,7 +48,10 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for ConnectionTasks {
 
 impl Http2 {
     /// Starts HTTP/2 on the runtime of the caller.
-    pub(super) async fn start(socket: Box<dyn Connection>) -> Result<Self, Status> {
+    pub(super) async fn start(
+        socket: Box<dyn Connection>,
+        is_listed: bool,
+    ) -> Result<Self, Status> {
         let tasks = ConnectionTasks::default();
         let mut builder = Builder::new(tasks.clone());
         builder
@@ -67,6 +72,7 @@ impl Http2 {
         Ok(Self {
             sender,
             tasks,
+            is_listed,
             _watcher: None,
         })
     }

@@ -73,6 +73,12 @@ impl Locator {
         known.announced = addresses;
     }
 
+    /// Leaves only the member's URLs, until it calls again.
+    pub(super) fn forget_unlisted(&self) {
+        let mut known = self.known.lock();
+        (known.announced, known.answered) = (Vec::new(), None);
+    }
+
     /// Ends when a request that is sent now counts as lost. That is sooner if the member has moved,
     /// because a host that has gone closes no connection.
     pub(super) async fn given_up(&self) {
@@ -153,7 +159,13 @@ impl Locator {
         let (socket, reached) = dialled
             .await
             .map_err(|it| Status::unavailable(it.to_string()))?;
-        let mut connection = Http2::start(socket).await?;
+        let is_resolved = match via {
+            Via::Url => true,
+            Via::Address(address) => self.dial.addresses(url).contains(address),
+            Via::Callback => false,
+        };
+        let is_listed = is_resolved && self.known.lock().urls.contains(url);
+        let mut connection = Http2::start(socket, is_listed).await?;
         if self.caller.to != 0 {
             let watcher = Watcher {
                 caller: self.caller,

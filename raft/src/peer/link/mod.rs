@@ -15,6 +15,7 @@ pub(super) use http2::{CONNECTION_WINDOW, STREAM_WINDOW};
 use super::{
     caller::Caller,
     dial::Dial,
+    errors::REMOVED,
     transport::{Purpose, Route},
 };
 use crate::types::Timing;
@@ -180,7 +181,19 @@ impl Service<Request<Body>> for MemberConnection {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let connecting = self.0.connect();
-        Box::pin(async move { connecting.await?.send(request).await })
+        let (connecting, locator) = (self.0.connect(), self.0.locator.clone());
+        Box::pin(async move {
+            let connection = connecting.await?;
+            let response = connection.clone().send(request).await?;
+            // Any copy of the member can announce an address, and force a new cluster there.
+            if !connection.is_listed && response.headers().contains_key(REMOVED) {
+                locator.forget_unlisted();
+                connection.close();
+                return Err(Status::unavailable(
+                    "a copy of the member at an unlisted address has left the cluster",
+                ));
+            }
+            Ok(response)
+        })
     }
 }

@@ -8,6 +8,8 @@ use tonic::server::Grpc;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MEMBER: u64 = 2;
+/// The port of a server that has removed the caller, and so only identifies itself.
+const FORCED: u16 = 9;
 
 /// Hosts by their port, each with its member's ID and its delay. A URL is a port, or a name that
 /// never resolves. A missing host is silent.
@@ -74,15 +76,18 @@ impl Dial for Hosts {
         let Some(port) = at.map(|it| it.port()) else {
             return Box::pin(std::future::pending());
         };
-        let hosts = self.clone();
+        let (hosts, is_identified) = (self.clone(), Arc::new(Mutex::new(false)));
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let hosts = hosts.clone();
+            let (hosts, is_identified) = (hosts.clone(), is_identified.clone());
             async move {
                 if request.uri().path().ends_with("/Receipts") {
                     let receipts =
                         |it: tonic::Request<_>| std::future::ready(hosts.receipts(it.into_inner()));
                     let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
                     return Ok(grpc.streaming(tower::service_fn(receipts), request).await);
+                }
+                if port == FORCED && std::mem::replace(&mut *is_identified.lock(), true) {
+                    return Ok(Status::from(PeerError::Removed).into_http());
                 }
                 let members =
                     move |_: tonic::Request<pb::MembersRequest>| hosts.clone().members(port);
@@ -201,4 +206,26 @@ async fn a_connection_is_closed_only_if_its_receipts_stop_or_have_a_gap() {
             closed_after_secs
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_counts_only_at_a_listed_url() {
+    let (hosts, transport) = Hosts::with(&[(FORCED, (MEMBER, Duration::ZERO))]);
+    let _kept = transport.member_connection(Route {
+        caller: caller(),
+        urls: vec!["1".into()],
+        purpose: Purpose::Control,
+    });
+    transport.note_addresses(caller(), vec![address(FORCED)]);
+    let announced = call(&transport, &["1"], Purpose::Control).await;
+    assert!(
+        matches!(announced, Err(PeerError::Unreachable(_))),
+        "{announced:?}"
+    );
+    // The copy doesn't hide the member, even if that answers more slowly.
+    hosts.running.lock().insert(1, (MEMBER, SECOND));
+    sleep(SECOND).await;
+    assert_eq!(call(&transport, &["1"], Purpose::Control).await, Ok(1));
+    let listed = call(&transport, &["9"], Purpose::Duties).await;
+    assert_eq!(listed, Err(PeerError::Removed));
 }
