@@ -96,7 +96,7 @@ impl Assessor {
             Err(error) => Err(error.clone()),
         };
         let (original, age) = self.check_data(survey, count.clone().unwrap_or(u64::MAX));
-        let is_removed = survey.answers.values().any(|it| it.has_removed_us);
+        let is_removed = survey.removers().next().is_some();
         if age != Verdict::TooFewAnswers {
             let strangers = survey
                 .answers

@@ -96,7 +96,7 @@ impl Candidate {
                     .to_owned(),
             );
         }
-        if survey.answers.values().any(|it| it.has_removed_us) {
+        if survey.removers().next().is_some() {
             // A removed ID can never be added again, and the leader would keep trying.
             self.service.own.lock().member_id = random_id();
             return Err("the cluster has removed this process before it could join".to_owned());

@@ -232,6 +232,8 @@ impl Join for JoinService {
                     response.caller_is_member =
                         view.members().iter().any(|(known, _)| *known == id);
                     response.caller_is_removed = view.is_removed_member(id);
+                    let history = || node.endpoint().guard().history();
+                    response.history = response.caller_is_removed.then(history);
                 }
                 // A copy in another place must not draw this cluster's surveys to itself.
                 if !caller.is_isolated {

@@ -193,7 +193,15 @@ impl Supervisor {
     async fn survey(&self) -> Survey {
         let survey = self.surveyor.survey(Some(&self.service)).await;
         self.routes.update(&self.node.members(), &survey);
-        if survey.answers.values().any(|it| it.has_removed_us) {
+        let guard = self.node.endpoint().guard();
+        if survey
+            .removers()
+            .any(|it| guard.has_writes_missing_from(it))
+        {
+            guard.stop_instead_of_retiring();
+            return std::future::pending().await;
+        }
+        if survey.removers().next().is_some() {
             self.service.restart.send_replace(Some(Restart::Rejoin));
         }
         survey
@@ -289,7 +297,7 @@ impl Supervisor {
         } else if survey
             .answers
             .values()
-            .any(|it| it.status.leads && !it.lists_us && !it.has_removed_us)
+            .any(|it| it.status.leads && !it.lists_us && it.removed_us_in.is_none())
         {
             self.report(&format!(
                 "the leader has no record of {}, so their histories differ: save a copy of its data, then empty the volumes of the one to give up",

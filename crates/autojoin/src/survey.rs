@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use sternpost_proto::internal::PeerStatus;
+use sternpost_proto::internal::{History, PeerStatus};
 
 /// How long a survey waits for a DNS lookup, and for a response.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,8 @@ pub struct Answer {
     /// Whether it has answered at a `--sternpost-join` address.
     pub is_joined: bool,
     pub lists_us: bool,
-    pub has_removed_us: bool,
+    /// Its history, if it has removed this member.
+    pub removed_us_in: Option<History>,
 }
 
 /// Another process with this one's member ID.
@@ -50,6 +51,13 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// The histories of the processes that have removed this member.
+    pub fn removers(&self) -> impl Iterator<Item = &History> {
+        self.answers
+            .values()
+            .filter_map(|it| it.removed_us_in.as_ref())
+    }
+
     pub fn statuses(&self) -> impl Iterator<Item = &PeerStatus> + Clone {
         self.answers.values().map(|answer| &answer.status)
     }

@@ -91,50 +91,12 @@ impl Surveyor {
                 }
             }
         }
-        self.record_all(&mut survey, request.caller.as_ref(), responses);
+        record_all(&self.join, &mut survey, request.caller.as_ref(), responses);
         self.clients
             .lock()
             .retain(|target, _| working.contains(target));
         *self.learned.lock() = survey.statuses().flat_map(urls_in).collect();
         survey
-    }
-
-    /// Records the responses, except those from members of other clusters. A process without a
-    /// cluster goes by the members at the `--sternpost-join` addresses, if there are any.
-    fn record_all(
-        &self,
-        survey: &mut Survey,
-        own: Option<&PeerStatus>,
-        responses: Vec<(&Url, ExchangeResponse)>,
-    ) {
-        let cluster =
-            |it: &ExchangeResponse| Some(it.status.as_ref()?.cluster_id).filter(|id| *id != 0);
-        let joined = responses.iter().filter(|(url, _)| self.join.contains(url));
-        let ours: Vec<u64> = match own.map_or(0, |it| it.cluster_id) {
-            0 => joined.filter_map(|(_, it)| cluster(it)).collect(),
-            id => vec![id],
-        };
-        for (url, response) in responses {
-            let is_joined = self.join.contains(url);
-            let is_ours = ours.is_empty() || cluster(&response).is_none_or(|id| ours.contains(&id));
-            let is_twin = own
-                .zip(response.status.as_ref())
-                .is_some_and(|(own, other)| {
-                    own.member_id == other.member_id && !is_same_process(own, other)
-                });
-            if is_ours && is_twin {
-                survey
-                    .twins
-                    .extend(response.status.map(|status| Twin { status, is_joined }));
-            } else if is_ours {
-                record(survey, url.to_string(), is_joined, response);
-            } else if is_joined {
-                survey.rivals.extend(response.status.map(|it| it.name));
-            }
-        }
-        for answer in survey.answers.values_mut().filter(|_| own.is_some()) {
-            answer.reached_at.take_if(|_| answer.status.is_isolated);
-        }
     }
 
     /// A client for a URL that has answered in the last round.
@@ -215,14 +177,62 @@ pub fn cause(status: &tonic::Status) -> String {
 }
 
 fn urls_in(status: &PeerStatus) -> impl Iterator<Item = String> {
-    let listed = status
-        .members
-        .iter()
-        .filter_map(|member| member.node.as_ref());
-    listed
-        .flat_map(|node| &node.peer_urls)
-        .chain(&status.peer_urls)
-        .cloned()
+    listed_urls(status).chain(&status.peer_urls).cloned()
+}
+
+fn listed_urls(status: &PeerStatus) -> impl Iterator<Item = &String> {
+    let members = status.members.iter();
+    let nodes = members.filter_map(|member| member.node.as_ref());
+    nodes.flat_map(|node| &node.peer_urls)
+}
+
+/// Whether a process has the URL in its member list, with or without TLS.
+fn lists(status: &PeerStatus, url: &Url) -> bool {
+    let url = with_tls(&url.to_string());
+    listed_urls(status).any(|it| with_tls(it) == url)
+}
+
+/// Records the responses, except those from members of other clusters. A process without a
+/// cluster goes by the members at the `--sternpost-join` addresses, if there are any.
+fn record_all(
+    join: &[Url],
+    survey: &mut Survey,
+    own: Option<&PeerStatus>,
+    responses: Vec<(&Url, ExchangeResponse)>,
+) {
+    let cluster =
+        |it: &ExchangeResponse| Some(it.status.as_ref()?.cluster_id).filter(|id| *id != 0);
+    let joined = responses.iter().filter(|(url, _)| join.contains(url));
+    let ours: Vec<u64> = match own.map_or(0, |it| it.cluster_id) {
+        0 => joined.filter_map(|(_, it)| cluster(it)).collect(),
+        id => vec![id],
+    };
+    for (url, response) in responses {
+        let is_joined = join.contains(url);
+        // A forced copy must neither remove this member, nor get its original's URL replaced.
+        let is_unlisted = |own: &PeerStatus| own.cluster_id != 0 && !lists(own, url);
+        if response.caller_is_removed && !is_joined && own.is_some_and(is_unlisted) {
+            continue;
+        }
+        let is_ours = ours.is_empty() || cluster(&response).is_none_or(|id| ours.contains(&id));
+        let is_twin = own
+            .zip(response.status.as_ref())
+            .is_some_and(|(own, other)| {
+                own.member_id == other.member_id && !is_same_process(own, other)
+            });
+        if is_ours && is_twin {
+            survey
+                .twins
+                .extend(response.status.map(|status| Twin { status, is_joined }));
+        } else if is_ours {
+            record(survey, url.to_string(), is_joined, response);
+        } else if is_joined {
+            survey.rivals.extend(response.status.map(|it| it.name));
+        }
+    }
+    for answer in survey.answers.values_mut().filter(|_| own.is_some()) {
+        answer.reached_at.take_if(|_| answer.status.is_isolated);
+    }
 }
 
 fn record(survey: &mut Survey, url: String, is_joined: bool, response: ExchangeResponse) {
@@ -245,7 +255,9 @@ fn record(survey: &mut Survey, url: String, is_joined: bool, response: ExchangeR
     answer.status = status;
     answer.is_joined |= is_joined;
     answer.lists_us |= response.caller_is_member;
-    answer.has_removed_us |= response.caller_is_removed;
+    if response.caller_is_removed {
+        answer.removed_us_in = Some(response.history.unwrap_or_default());
+    }
 }
 
 /// Connects to one address. The certificate must be valid for the host name in the URL.
@@ -268,5 +280,47 @@ impl Dial for AddressDial {
             };
             Ok(connection)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sternpost_proto::internal::{ClusterMember, Node};
+
+    #[test]
+    fn a_remover_counts_only_at_a_join_address_or_a_listed_url() {
+        let url = |host| Url::parse(&format!("http://{host}:2380")).unwrap();
+        let status = |member_id| PeerStatus {
+            member_id,
+            cluster_id: 7,
+            members: vec![ClusterMember {
+                node: Some(Node {
+                    peer_urls: vec![url("listed").to_string()],
+                    ..Node::default()
+                }),
+                is_learner: false,
+            }],
+            ..PeerStatus::default()
+        };
+        for (host, count) in [("joined", 1), ("listed", 1), ("elsewhere", 0)] {
+            let response = ExchangeResponse {
+                status: Some(status(2)),
+                caller_is_removed: true,
+                ..ExchangeResponse::default()
+            };
+            let (mut survey, at) = (Survey::default(), url(host));
+            record_all(
+                &[url("joined")],
+                &mut survey,
+                Some(&status(1)),
+                vec![(&at, response)],
+            );
+            assert_eq!(
+                [survey.answers.len(), survey.removers().count()],
+                [count; 2],
+                "{host}"
+            );
+        }
     }
 }

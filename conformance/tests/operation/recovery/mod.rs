@@ -86,3 +86,22 @@ fn a_restored_member_neither_serves_nor_takes_backups_alone() {
     });
     assert_eq!(hosts.backup_folders(), before);
 }
+
+#[test]
+fn a_member_keeps_the_writes_that_its_remover_lacks() {
+    let mut world = World::new(1);
+    world.hosts.kill(2);
+    world.write(0);
+    (0..2).for_each(|nth| world.hosts.kill(nth));
+    world.hosts.start(2, &["--force-new-cluster".to_owned()]);
+    hosts::poll("the member is forced", || {
+        world.hosts.log(2).contains("forcing new cluster")
+    });
+    world.hosts.start(0, &[]);
+    hosts::poll("the removed member stops", || {
+        world.hosts.log(0).contains("so it keeps its data")
+    });
+    let data = std::path::PathBuf::from(world.hosts.volume(0));
+    assert!(data.join("member/state").exists());
+    assert!(!data.join("member/retired").exists() && !data.join("retired").exists());
+}
