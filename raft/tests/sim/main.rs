@@ -10,6 +10,7 @@
 //! - `STERNPOST_SEEDS=1-200 cargo test ...`: runs these seeds.
 //! - `make sim SEED=17`: runs one seed and prints its events.
 //! - `make sim SEED=1 SCENARIO=drain`: runs one of the `scenarios` instead of random faults.
+//!   `SCENARIO=histories` draws reverts and forced copies.
 //!
 //! Each seed runs in a separate process, where random bytes and the time come from the simulation.
 //! So a seed is reproducible: two runs have the same trace (see
@@ -23,6 +24,7 @@ mod faults;
 #[path = "../support/forgetful.rs"]
 #[allow(dead_code)]
 mod forgetful;
+mod histories;
 mod host;
 mod invariants;
 mod member;
@@ -70,6 +72,18 @@ fn seeds_keep_every_promise() {
     // every invariant.
     let least = runs.len() as u64 * 20;
     assert!(answers >= least, "only {answers} answers");
+}
+
+#[test]
+fn no_two_histories_merge() {
+    let seeds = sternpost_size::seeds("1-8", "1-500");
+    let runs = run_all(seeds, Some(histories::NAME));
+    let splits: u64 = runs.iter().map(|run| run.answers).sum();
+    println!("{} seeds, {splits} with several histories", runs.len());
+    let failed = runs.iter().filter(|run| run.violation.is_some());
+    let reports: Vec<String> = failed.map(Run::report).collect();
+    assert!(reports.is_empty(), "{}", reports.join("\n"));
+    assert!(splits >= runs.len() as u64 / 2, "only {splits} splits");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! the order of hash maps and tokio's first random numbers. In a fresh process these values depend
 //! only on the seed, not on the seeds that ran before.
 
-use crate::{host, scenarios, trace::Verbosity, world::World};
+use crate::{histories, host, scenarios, trace::Verbosity, world::World};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -58,8 +58,10 @@ pub fn child() {
     host::seed_thread(seed);
     host::set_time(0);
     let scenario = env::var(SCENARIO_VARIABLE).ok();
-    let scenario = scenario.map(|name| scenarios::named(&name));
-    let outcome = World::new(seed, scenario, verbosity()).run();
+    let outcome = match scenario.as_deref() {
+        Some(histories::NAME) => histories::run(seed, verbosity()),
+        name => World::new(seed, name.map(scenarios::named), verbosity()).run(),
+    };
     let violation = outcome.violation.unwrap_or_default().replace('\n', " ");
     println!(
         "\noutcome {:016x} {} {} {} {} {violation}",

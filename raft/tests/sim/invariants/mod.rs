@@ -9,6 +9,7 @@ pub mod durable;
 pub mod history;
 pub mod leaders;
 pub mod linearizable;
+pub mod merging;
 pub mod quorum;
 pub mod revisions;
 pub mod votes;
