@@ -91,6 +91,8 @@ impl Rocks {
             Fault::Backend(format!("creating {}: {error}", options.path.display()))
         })?;
         check_current(&options.path)?;
+        // First, because they may have taken the space that opening needs.
+        ingestion::delete_staged_files(&options.path);
         Reserve::of(&options.path).release_for_start();
         let earlier_blobs = EarlierBlobs::list(&options.path);
         let rocks = Self::open_with(options, |db_options, families| {
@@ -99,7 +101,6 @@ impl Rocks {
         // A user's disk quota doesn't show as free space, so the next attempt gets the reserve.
         let rocks = rocks.inspect_err(|_| Reserve::of(&options.path).release(0))?;
         earlier_blobs.delete_unused(&rocks.database.db);
-        ingestion::delete_staged_files(&options.path);
         Ok(rocks)
     }
 

@@ -117,7 +117,12 @@ extern "C" char* sternpost_ingest(rocksdb_t* db, const Ingested* files, size_t c
     }
     families.back().external_files.emplace_back(file->path.data, file->path.size);
   }
-  const Status status = db->rep->IngestExternalFiles(families);
+  Status status = db->rep->IngestExternalFiles(families);
+  // RocksDB falls back to copying for only some of the errors of file systems without hard links.
+  if (status.IsIOError() && status.ToString().find("while link file") != std::string::npos) {
+    for (auto& family : families) family.options.move_files = false;
+    status = db->rep->IngestExternalFiles(families);
+  }
   // Unlike a flushed file, an ingested one isn't compacted for its tombstones, which slow scans down.
   for (auto* family : with_tombstones) {
     if (status.ok()) db->rep->SuggestCompactRange(family, nullptr, nullptr).PermitUncheckedError();
