@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use rand::Rng as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{array, fs};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
@@ -13,8 +13,8 @@ use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, watch_reque
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::Status;
 
-/// The run has three periods of this many rounds, each at least a second long. The first warms up.
-const ROUNDS: usize = 100;
+/// The run has three such periods, with at most one round a second. The first warms up.
+const PERIOD: Duration = Duration::from_secs(100);
 const PODS_PER_ROUND: usize = 100;
 const LIVE_PODS: usize = 500;
 const POD_BYTES: usize = 15_000;
@@ -66,12 +66,20 @@ async fn memory_descriptors_threads_and_disk_level_off() {
 
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut means, mut compactable) = ([[0.0; MEASURES.len()]; 3], 0);
-    for round in 0..3 * ROUNDS {
+    let (mut samples, mut compactable, began) = ([const { Vec::new() }; 3], 0, Instant::now());
+    for round in 0.. {
         ticks.tick().await;
+        let Some(period) = samples.get_mut(began.elapsed().div_duration_f64(PERIOD) as usize)
+        else {
+            break;
+        };
         let revision = replace_pods(&clients, round).await.unwrap();
         for number in round * VISITS_PER_ROUND..(round + 1) * VISITS_PER_ROUND {
             visit(&cluster, number).await.unwrap();
+        }
+        // A member refuses calls that race with a change of the users. A login waits for them.
+        for nth in 0..3 {
+            log_in(&cluster, nth).await.unwrap();
         }
         if round % ROUNDS_PER_COMPACTION == 0 {
             let revision = std::mem::replace(&mut compactable, revision);
@@ -83,10 +91,11 @@ async fn memory_descriptors_threads_and_disk_level_off() {
         if round % 20 == 19 {
             println!("round {round}: {found:.0?}");
         }
-        for (mean, value) in means[round / ROUNDS].iter_mut().zip(found) {
-            *mean += value / ROUNDS as f64;
-        }
+        period.push(found);
     }
+    let means: [[f64; MEASURES.len()]; 3] = samples.map(|period| {
+        array::from_fn(|nth| period.iter().map(|it| it[nth]).sum::<f64>() / period.len() as f64)
+    });
     assert!(!watcher.is_finished(), "the watch has ended");
     println!("means of {MEASURES:?}: {means:.0?}");
     for (nth, (name, growth_max)) in MEASURES.into_iter().enumerate() {
