@@ -11,7 +11,7 @@ use clap::Args;
 use std::path::PathBuf;
 use sternpost_datadir::inventory::Inventory;
 
-/// Verify the data of stopped members, and find out which member or backup has the newest data
+/// Verify stopped members, and find the member or backup with the newest data
 ///
 /// Reads each raft log and store completely, and changes nothing. The printed revision includes
 /// writes that are in the log but not yet in the store. The next step is printed on stderr: start

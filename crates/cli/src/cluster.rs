@@ -9,7 +9,7 @@ use sternpost_backup::format_time;
 use sternpost_config::Url;
 use sternpost_tls::{ClientFiles, TlsDialer};
 
-/// Repairs a cluster whose members run with --sternpost-join
+/// Repair a cluster whose members run with --sternpost-join
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  {bin} cluster recover --join http://etcd.example.org:2380")]
 pub struct Cluster {
@@ -22,7 +22,7 @@ pub enum ClusterCommand {
     Recover(Recover),
 }
 
-/// Restarts a cluster that has lost its quorum, using the newest data of members and backups
+/// Restart a cluster without a quorum on the newest data of members and backups
 ///
 /// Shows the state of each member and of the backups. Then shows its plan, and asks for
 /// confirmation. The flags default to the server's environment variables ETCD_STERNPOST_JOIN and

@@ -222,6 +222,13 @@ mod tests {
             let text = help("sternpost", &path);
             assert!(text.contains("Examples:\n  sternpost "), "{path:?}: {text}");
             assert!(!text.contains("{bin}"), "{text}");
+            // The summary is an imperative that fits on its line of the overview.
+            let summary = command.get_about().unwrap().to_string();
+            let is_imperative = !summary.split([' ', ',']).next().unwrap().ends_with('s');
+            assert!(
+                path.is_empty() || is_imperative && summary.len() <= 81,
+                "{summary}"
+            );
             let rule = InMixedMode::of(&path.join(" "));
             assert!(rule.is_some() || command.has_subcommands(), "{path:?}");
             let flags = command.get_arguments().filter(|arg| !arg.is_hide_set());

@@ -34,7 +34,7 @@ pub enum SnapshotCommand {
     Unknown(Vec<OsString>),
 }
 
-/// Reads a whole snapshot, or the database of a stopped etcd, and prints its status.
+/// Read a whole snapshot or a stopped etcd's database, and print its status
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -46,7 +46,7 @@ pub struct Status {
     file: PathBuf,
 }
 
-/// Prints the hash that `etcdctl endpoint hashkv --rev` reports for a member with the same history.
+/// Print a snapshot's hash, as `etcdctl endpoint hashkv --rev` does for a member
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
