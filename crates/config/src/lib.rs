@@ -107,13 +107,6 @@ impl Config {
         }
     }
 
-    /// `--check-config` reports to a person, whatever the server's log settings are.
-    fn log_for_check(&mut self) {
-        self.log_outputs = vec!["stderr".to_owned()];
-        (self.log_format, self.log_level) = (LogFormat::Console, LogLevel::Info);
-        self.enable_log_rotation = false;
-    }
-
     /// Sets `--initial-cluster` to this member alone. If `--name` is empty, the entry is called
     /// `default`, so it doesn't match the member's empty name; etcd has the same mismatch.
     fn set_single_member(&mut self) {

@@ -43,6 +43,8 @@ pub enum EarlyExit {
         why: ConfigMessage,
         /// Whether a given value must change, because no further setting can correct the error.
         is_bad_value: bool,
+        /// `--check-config` was given.
+        check_only: bool,
     },
 }
 
@@ -91,9 +93,6 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
     let is_single_member = !reader.given.contains("initial-cluster");
     let derived = |mut config: Config| {
         config.derive();
-        if check_only {
-            config.log_for_check();
-        }
         if is_single_member {
             config.set_single_member();
         }
@@ -111,6 +110,7 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
             notices: reader.notices,
             why,
             is_bad_value,
+            check_only,
         }),
     }
 }
@@ -190,12 +190,9 @@ fn unknown_flag(name: &str) -> EarlyExit {
 }
 
 fn unexpected_argument(word: &str, earlier_flags: &BTreeMap<String, String>) -> EarlyExit {
-    let mut config = Box::<Config>::default();
-    if earlier_flags.contains_key("check-config") {
-        config.log_for_check();
-    }
     EarlyExit::Refuse {
-        config,
+        config: Box::default(),
+        check_only: earlier_flags.contains_key("check-config"),
         notices: Vec::new(),
         is_bad_value: false,
         why: invalid_config(format!(

@@ -1,11 +1,13 @@
 //! `--check-config`: runs all startup checks that need neither a socket nor the data directory.
 
+use super::report;
 use crate::{api::RootPassword, backup::BackupPlan, recovery::InitialData};
 use anyhow::anyhow;
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf, time::UNIX_EPOCH};
 use sternpost_auth::Tokens;
-use sternpost_config::{Config, join_urls};
+use sternpost_config::{Config, ConfigMessage, join_urls};
 use sternpost_datadir::bootstrap;
+use sternpost_process::logging;
 use sternpost_tls::Tls;
 
 /// Checks flags, certificates and keys. Returns a summary of what the server would do, or the first
@@ -31,6 +33,17 @@ pub fn run(mut config: Config) -> anyhow::Result<String> {
     InitialData::new(&config)?;
     RootPassword::read(&config)?;
     Ok(found)
+}
+
+/// Prints why the flags are refused, and returns the exit code.
+pub fn refuse(notices: &[ConfigMessage], why: &ConfigMessage) -> i32 {
+    logging::start_plain();
+    report::notices(notices);
+    match &why.field {
+        Some(("error", error)) => report::fatal(error),
+        _ => report::refusal(why),
+    }
+    1
 }
 
 /// Only a warning, because the server starts with such certificates, as etcd does.

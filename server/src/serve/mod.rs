@@ -36,7 +36,7 @@ use start::{Decided, Starter};
 use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
 use sternpost_auth::Tokens;
 use sternpost_autojoin::{Restart, Supervisor};
-use sternpost_config::{Config, EarlyExit, Loaded, LogFormat};
+use sternpost_config::{Config, ConfigMessage, EarlyExit, Loaded};
 use sternpost_datadir::bootstrap::{self, PresenceCheck};
 use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
@@ -75,16 +75,17 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
             return 2;
         }
         Err(EarlyExit::Refuse {
-            mut config,
+            check_only: true,
             notices,
             why,
             ..
-        }) => {
-            start_error_log(&mut config);
-            report::notices(&notices);
-            report::refusal(&why);
-            return 1;
-        }
+        }) => return check::refuse(&notices, &why),
+        Err(EarlyExit::Refuse {
+            config,
+            notices,
+            why,
+            ..
+        }) => return refuse(*config, &notices, &why),
     };
     if let Err(error) = logging::start(&config) {
         eprintln!("can't open the log: {error}");
@@ -128,6 +129,14 @@ fn with_host(mut config: Config) -> anyhow::Result<Config> {
     Ok(config)
 }
 
+/// Logs why the configuration is refused, and returns the exit code.
+fn refuse(mut config: Config, notices: &[ConfigMessage], why: &ConfigMessage) -> i32 {
+    start_error_log(&mut config);
+    report::notices(notices);
+    report::refusal(why);
+    1
+}
+
 /// Starts logging in order to report that the configuration was rejected. If the log is configured
 /// to go only to a file, stderr is added as an output, because the operator looks there first. If
 /// the log settings themselves are invalid, stderr is the only output.
@@ -146,16 +155,11 @@ fn start_error_log(config: &mut Config) {
     }
 }
 
-/// Runs `--check-config`. Errors are logged to stderr in the console format.
+/// Runs `--check-config`.
 fn check_config(loaded: Loaded) -> i32 {
-    let mut config = loaded.config;
-    (config.log_outputs, config.log_format) = (vec!["stderr".to_owned()], LogFormat::Console);
-    config.enable_log_rotation = false;
-    if let Err(error) = logging::start(&config) {
-        eprintln!("can't open the log: {error}");
-    }
+    logging::start_plain();
     report::notices(&loaded.notices);
-    match with_host(config).and_then(check::run) {
+    match with_host(loaded.config).and_then(check::run) {
         Ok(found) => {
             print!("{}", logging::redact_text(&found));
             0

@@ -59,7 +59,7 @@ fn every_error_is_text_on_stderr_whatever_the_log_settings() {
     ] {
         let words = ["--check-config", &log, "--log-level=fatal", flag];
         let output = sternpost_conformance::command::run(&sternpost(), &words);
-        let is_json = output.errors.lines().any(|it| it.starts_with('{'));
+        let is_json = output.errors.contains('{');
         assert!(
             output.code != 0 && output.errors.contains(why) && !is_json,
             "{output:?}"

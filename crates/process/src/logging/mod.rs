@@ -14,6 +14,7 @@
 
 mod journal;
 pub mod notify;
+mod plain;
 mod recent;
 mod redact;
 mod rotate;
@@ -22,6 +23,7 @@ mod rotating_file;
 use chrono::{DateTime, SecondsFormat, Utc};
 use journal::Journal;
 use parking_lot::Mutex;
+pub use plain::start_plain;
 pub use recent::recent_lines;
 pub use redact::{arguments, redact_address, redact_text};
 use rotate::Rotated;
