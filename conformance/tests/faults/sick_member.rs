@@ -78,6 +78,19 @@ async fn a_follower_that_can_not_write_its_log_sheds_its_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_is_added_beside_a_follower_that_can_not_write() {
+    let (cluster, faults) = with_faults().await;
+    faults[SICK].arm(Fault::Write(libc::ENOSPC), "/member/wal/");
+    put(&cluster, LEADER, 0, 100)
+        .await
+        .expect("a quorum can write");
+    cluster.request_addition(3, false).await;
+    put(&cluster, LEADER, 1, 100)
+        .await
+        .expect("the new member has no vote yet");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_sync_hangs_sheds_its_clients() {
     let (cluster, faults) = with_faults().await;
     faults[SICK].arm(Fault::Slow(3 * LIMIT), "/member/wal/");

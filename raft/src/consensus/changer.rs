@@ -21,6 +21,7 @@ use openraft::{
     ChangeMembers, Instant as _,
     async_runtime::watch::WatchReceiver as _,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
+    metrics::RaftDataMetrics,
     raft::{ChangeMembershipRequest, ClientWriteResponse, Precondition},
     type_config::alias::InstantOf,
 };
@@ -42,7 +43,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Add a member. Its name is unknown until the member publishes it. If the voters that
-    /// answer are no quorum of the enlarged cluster, a member that is to become a voter joins as a
+    /// keep up are no quorum of the enlarged cluster, a member that is to become a voter joins as a
     /// non-voter and is promoted later. Otherwise only the new member could commit its addition, and
     /// it can't start before that.
     Add {
@@ -187,7 +188,8 @@ impl Changer {
         }
     }
 
-    /// Whether the voters that answer a heartbeat now would be a quorum with a further, silent voter.
+    /// Whether the voters that keep up would be a quorum with a further, silent voter. Each must answer
+    /// a heartbeat now. It must also reach the last entry, because a voter with a full disk answers too.
     async fn has_quorum_with_one_more(&self, last: &Membership) -> bool {
         let voters: Vec<u64> = last.voter_ids().collect();
         let quorum = voters.len().div_ceil(2) + 1;
@@ -195,18 +197,17 @@ impl Changer {
         if voters.len() < quorum || self.raft.trigger().heartbeat().await.is_err() {
             return false;
         }
+        let last_entry = metrics.borrow_watched().last_log;
+        let keeps_up = |metrics: &RaftDataMetrics<TypeConfig>, id: &u64| {
+            let asked_at = metrics.heartbeat.as_ref().and_then(|it| *it.get(id)?);
+            let matched = metrics.replication.as_ref().and_then(|it| *it.get(id)?);
+            let has_answered = asked_at.is_some_and(|at| at.into_inner() >= begun);
+            *id == self.member || has_answered && matched >= last_entry
+        };
         let answered = async {
             loop {
-                let answers = metrics
-                    .borrow_watched()
-                    .heartbeat
-                    .clone()
-                    .unwrap_or_default();
-                let asked_at = |id| answers.get(id).copied().flatten().map(|at| at.into_inner());
-                let answering = voters
-                    .iter()
-                    .filter(|id| **id == self.member || asked_at(*id) >= Some(begun));
-                if answering.count() >= quorum {
+                let latest = metrics.borrow_watched().clone();
+                if voters.iter().filter(|id| keeps_up(&latest, id)).count() >= quorum {
                     return Some(());
                 }
                 metrics.changed().await.ok()?;
