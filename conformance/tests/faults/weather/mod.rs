@@ -55,7 +55,7 @@ fn sternpost_serves_wherever_etcd_serves() {
     if !site::is_supported() {
         return;
     }
-    let seeds = seeds(QUICK_SEEDS, "1-60");
+    let seeds = seeds(QUICK_SEEDS, "1-60").at_least(SUMMED_SEEDS_MIN);
     let (busy_core, sums) = (Mutex::new(()), Mutex::default());
     seeds.run_each(SEEDS_AT_ONCE, |seed| {
         let weather = Weather::draw(seed);
