@@ -9,14 +9,24 @@ pub fn delete(directory: &Path, before: SystemTime) -> io::Result<()> {
     for cluster in cluster_directories(directory)? {
         for file in fs::read_dir(directory.join(cluster))? {
             let file = file?;
-            if is_partial(&file.file_name().to_string_lossy())
-                && file.metadata()?.modified()? < before
-            {
-                fs::remove_file(file.path())?;
+            if is_partial(&file.file_name().to_string_lossy()) {
+                delete_if_old(&file.path(), before)?;
             }
         }
     }
     Ok(())
+}
+
+/// A running upload may have renamed the file since it was listed.
+fn delete_if_old(file: &Path, before: SystemTime) -> io::Result<()> {
+    let delete = || match fs::symlink_metadata(file)?.modified()? < before {
+        true => fs::remove_file(file),
+        false => Ok(()),
+    };
+    match delete() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        deleted => deleted,
+    }
 }
 
 fn is_partial(name: &str) -> bool {
@@ -28,6 +38,12 @@ fn is_partial(name: &str) -> bool {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn a_part_that_has_vanished_is_no_error() {
+        let dir = tempfile::tempdir().unwrap();
+        delete_if_old(&dir.path().join("renamed"), SystemTime::now()).unwrap();
+    }
 
     #[test]
     fn only_old_parts_of_backups_are_deleted() {
