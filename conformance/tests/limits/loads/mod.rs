@@ -17,7 +17,7 @@ use sternpost_conformance::{repeat, seeds};
 use trial::Outcome;
 
 /// Seeds that need little time, and that etcd serves.
-const QUICK_SEEDS: [u64; 3] = [6, 28, 30];
+const QUICK_SEEDS: [u64; 3] = [12, 28, 30];
 
 /// If etcd fails a quick seed, a busy machine has disturbed its run, so that run is repeated.
 const RUNS_OF_ETCD: usize = 3;
