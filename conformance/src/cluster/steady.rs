@@ -61,7 +61,7 @@ struct Record {
 }
 
 impl SteadyLoad {
-    /// A load without clients. Its keys are `prefix`, a slash, and a number.
+    /// A load without clients. Its keys have the form `PREFIX/CLIENT/NUMBER`.
     #[must_use]
     pub fn new(prefix: &str, value_bytes: usize) -> Self {
         let writer = Writer {
@@ -225,7 +225,7 @@ impl Writer {
     fn record_new(&self, through: usize) -> String {
         let mut record = self.record();
         record.sent += 1;
-        let key = format!("{}/{:06}", self.prefix, record.sent);
+        let key = format!("{}/{through}/{:06}", self.prefix, record.sent);
         let write = Write {
             through,
             sent_at: SystemTime::now(),

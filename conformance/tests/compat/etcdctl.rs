@@ -69,6 +69,7 @@ fn same(script: &str) {
 }
 
 fn same_on(script: &str, ours: &Target, reference: &Target) {
+    ours.wait_versions_of(reference);
     let differences = etcdctl::differences(script, [ours, reference]);
     assert!(
         differences.is_empty(),

@@ -67,6 +67,9 @@ async fn a_forwarded_proposal_waits_while_the_lease_has_lapsed() {
     let caller = Caller::new(identity().cluster_id, 2, 1);
     let mut refusals = node.endpoint().propose(&caller, batches.boxed()).unwrap();
 
+    while !node.is_confirmed_within(ELECTION) {
+        sleep(ELECTION / 100).await;
+    }
     let unanswered = others.0.heartbeats.write().await;
     while node.is_confirmed_within(ELECTION) {
         sleep(ELECTION / 100).await;
