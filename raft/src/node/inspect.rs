@@ -212,7 +212,7 @@ pub(super) fn command_of(entry: &Entry) -> Option<Arc<Command>> {
     }
 }
 
-fn is_write(command: &Command) -> bool {
+pub(super) fn is_write(command: &Command) -> bool {
     match &command.verb {
         Some(Verb::LeaseRevoke(revoke)) => revoke.expired_in_term == 0,
         Some(Verb::Put(_) | Verb::DeleteRange(_) | Verb::Txn(_)) => true,

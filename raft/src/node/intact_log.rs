@@ -3,19 +3,19 @@
 //! Terms and indexes say where a log fits. They repeat in a second cluster with the same flags and
 //! after a revert, so [`IntactLog::kinship`] and [`IntactLog::may_have_led_to`] compare the content.
 
-use super::inspect::{NewestState, command_of, replay};
+use super::inspect::{NewestState, command_of, is_write, replay};
 use crate::{
-    types::{LogId, log_id},
+    types::{Entry, LogId, log_id},
     wal::salvage::{SalvagedLog, Splice},
 };
 use prost::Message as _;
-use std::{ops::ControlFlow, sync::Arc};
+use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 use sternpost_proto::{
     etcdserverpb::{PutRequest, TxnRequest, request_op::Request},
     internal::{Command, command::Verb},
     mvccpb::KeyValue,
 };
-use sternpost_storage::{Fault, LogMark, ReadView, StorageOptions, offline::Replay};
+use sternpost_storage::{Fault, LeaseId, LogMark, ReadView, StorageOptions, offline::Replay};
 
 /// A store's last put is searched in this many revisions.
 const SEARCHED_REVISIONS: i64 = 1000;
@@ -84,15 +84,34 @@ impl IntactLog {
         }
     }
 
-    /// Whether this log's last put up to the end of a store is the store's last put, or the log has
-    /// none to compare. A put that was rejected makes the answer a false no.
+    /// Whether any entry is a client's write.
+    pub fn has_writes(&self) -> bool {
+        let mut commands = self.0.ids().filter_map(|id| command_of(&self.0.entry(id)?));
+        commands.any(|it| is_write(&it))
+    }
+
+    /// Whether this log, up to the end of a store, has the store's last put and then only puts that
+    /// may have been rejected, or has no put to compare. The log doesn't record rejections, so the
+    /// answer is a false no if it begins after that put and has only rejected ones.
     pub fn may_have_led_to(&self, store: &StorageOptions) -> Result<bool, Fault> {
         let view = Replay::open(Some(store))?.finish();
         let applied = view.applied().map(|it| log_id(it.term, it.index));
         let entries = self.0.entries_back_from(applied);
-        let commands = entries.filter_map(|it| command_of(&it));
-        Ok(last_put(&view)?.is_none_or(|row| ends_with(commands, &row)))
+        let commands = entries.filter_map(|it| effective_command(&it));
+        let has_rules = view.auth().is_enabled()
+            || !view.alarms().is_empty()
+            || !view.limits().rules().is_empty();
+        let lacks_lease = |id| matches!(view.lease(LeaseId(id)), Ok(None));
+        let last = last_put(&view)?;
+        Ok(last.is_none_or(|row| ends_with(commands, &row, has_rules, &lacks_lease)))
     }
+}
+
+/// The command of an entry, unless it was restricted to another term.
+fn effective_command(entry: &Entry) -> Option<Arc<Command>> {
+    let command = command_of(entry)?;
+    let fence = command.header.as_ref().map_or(0, |it| it.proposed_in_term);
+    (fence == 0 || fence == entry.log_id.leader_id.term).then_some(command)
 }
 
 fn mark(id: LogId) -> LogMark {
@@ -113,21 +132,42 @@ fn last_put(view: &Arc<ReadView>) -> Result<Option<KeyValue>, Fault> {
     Ok(last)
 }
 
-/// Whether the last put of these commands may have written `row`.
-fn ends_with(newest_first: impl Iterator<Item = Arc<Command>>, row: &KeyValue) -> bool {
-    let mut has_other_puts = false;
+/// Whether the last successful put of these commands may have written `row`. `has_rules` says
+/// whether permissions, alarms or limits can reject any put at their end.
+fn ends_with(
+    newest_first: impl Iterator<Item = Arc<Command>>,
+    row: &KeyValue,
+    mut has_rules: bool,
+    lacks_lease: &dyn Fn(i64) -> bool,
+) -> bool {
+    // Only a rule can reject a plain put.
+    let (mut has_plain_puts, mut has_puts, mut has_txns) = (false, false, false);
+    let (mut missing_leases, mut logged_leases) = (BTreeSet::new(), BTreeSet::new());
     for command in newest_first {
         match &command.verb {
-            Some(Verb::Put(put)) => return writes(put, row),
-            Some(Verb::Txn(txn)) if has_put(txn, &|put| writes(put, row)) => return true,
+            Some(Verb::Put(put)) if writes(put, row) => return has_rules || !has_plain_puts,
+            Some(Verb::Txn(txn)) if has_put(txn, &|put| writes(put, row)) => {
+                return has_rules || !has_plain_puts;
+            }
+            Some(Verb::Put(put)) if put.lease != 0 && lacks_lease(put.lease) => {
+                missing_leases.insert(put.lease);
+            }
+            Some(Verb::Put(put)) => {
+                has_puts = true;
+                has_plain_puts |= put.lease == 0 && !put.ignore_value && !put.ignore_lease;
+            }
             // Its comparison may have failed.
-            Some(Verb::Txn(txn)) => has_other_puts |= has_put(txn, &|_| true),
+            Some(Verb::Txn(txn)) => has_txns |= has_put(txn, &|_| true),
             // It may have removed the rows of later puts than `row`.
-            Some(Verb::Compaction(_)) => return true,
+            Some(Verb::Compaction(_)) if !has_puts => return true,
+            Some(Verb::LeaseGrant(grant)) => logged_leases.extend([grant.id]),
+            Some(Verb::LeaseRevoke(revoke)) => logged_leases.extend([revoke.id]),
+            Some(Verb::Alarm(_) | Verb::Auth(_) | Verb::Limits(_)) => has_rules = true,
             _ => {}
         }
     }
-    !has_other_puts
+    // A put was rejected if neither the store nor the log knows its lease.
+    !has_puts && !has_txns && missing_leases.is_disjoint(&logged_leases)
 }
 
 fn writes(put: &PutRequest, row: &KeyValue) -> bool {
@@ -146,7 +186,12 @@ fn has_put(txn: &TxnRequest, is_wanted: &dyn Fn(&PutRequest) -> bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sternpost_proto::etcdserverpb::{CompactionRequest, RequestOp};
+    use sternpost_proto::{
+        etcdserverpb::{CompactionRequest, RequestOp},
+        internal::{AlarmChange, LeaseGrant},
+    };
+
+    const LIVE_LEASE: i64 = 1;
 
     #[test]
     fn a_log_must_end_with_the_last_put_of_the_store() {
@@ -163,7 +208,15 @@ mod tests {
                 ..TxnRequest::default()
             })
         };
-        let compaction = Verb::Compaction(CompactionRequest::default());
+        let leased = |lease| {
+            Verb::Put(PutRequest {
+                lease,
+                ..request("other")
+            })
+        };
+        let grant = |id| Verb::LeaseGrant(LeaseGrant { id, ttl_secs: 1 });
+        let alarm = || Verb::Alarm(AlarmChange::default());
+        let compaction = || Verb::Compaction(CompactionRequest::default());
         let row = KeyValue {
             key: "own".into(),
             ..KeyValue::default()
@@ -173,14 +226,22 @@ mod tests {
             ("a later put", vec![put("other"), put("own")], false),
             ("a failed comparison", vec![txn("other"), txn("own")], true),
             ("other transactions", vec![txn("other")], false),
-            ("a compaction", vec![compaction, put("other")], true),
+            ("a compaction", vec![compaction(), put("other")], true),
+            ("a put after it", vec![put("other"), compaction()], false),
+            ("a rejected put", vec![leased(2), put("own")], true),
+            ("only a rejected put", vec![leased(2)], true),
+            ("a lease of the store", vec![leased(LIVE_LEASE)], false),
+            ("a lease of the log", vec![leased(2), grant(2)], false),
+            ("an alarm", vec![put("other"), alarm(), put("own")], true),
+            ("an alarm in a fork", vec![alarm(), put("other")], false),
             ("a purged log", vec![], true),
         ] {
             let commands = newest_first.into_iter().map(|verb| Command {
                 verb: Some(verb),
                 ..Command::default()
             });
-            assert_eq!(ends_with(commands.map(Arc::new), &row), expected, "{case}");
+            let fits = ends_with(commands.map(Arc::new), &row, false, &|id| id != LIVE_LEASE);
+            assert_eq!(fits, expected, "{case}");
         }
     }
 }

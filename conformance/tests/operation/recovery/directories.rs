@@ -64,7 +64,7 @@ fn a_member_starts_on_a_second_copy_over_a_first_one() {
 }
 
 /// A site with the directory `data` of an unrelated cluster, whose timeline is its cluster ID.
-fn site_with_old_data() -> Site {
+pub fn site_with_old_data() -> Site {
     let site = Site::new(1);
     let archive = binaries::conformance_dir().join("testdata/backups-1.tar.gz");
     let unpacked = site.shell(&format!("tar -xzf '{}' data", archive.display()));
@@ -73,7 +73,7 @@ fn site_with_old_data() -> Site {
 }
 
 /// Runs a command line whose stderr must contain `text`, and returns its stderr.
-fn says(site: &Site, line: &str, text: &str) -> String {
+pub fn says(site: &Site, line: &str, text: &str) -> String {
     let output = site.shell(line);
     assert!(output.errors.contains(text), "{line}: {output:?}");
     output.errors
@@ -237,11 +237,14 @@ fn a_log_continues_nothing_that_has_forked_from_it() {
     site.hosts.stop(0);
     site.run("cp -a volume0 store && rm -r store/member/wal");
     let restored = format!("restored revision {}", site.revision);
-    for base in ["volume0", "store", "fork.db"] {
+    for base in ["volume0", "store"] {
         let line = format!("sternpost snapshot restore {base} newer --data-dir {base}.new");
         let printed = says(&site, &line, &restored);
         assert!(printed.contains("keep a copy of"), "{printed}");
     }
+    let both = "! sternpost snapshot restore fork.db newer --data-dir refused";
+    let printed = site.run(both).errors;
+    assert!(printed.contains("doesn't continue fork.db"), "{printed}");
 }
 
 #[test]

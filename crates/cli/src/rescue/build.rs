@@ -8,7 +8,7 @@ use super::{
     sources::Sources,
 };
 use crate::{backup::Recovery, progress::progress};
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use std::{fs, path::Path, sync::Arc};
 use sternpost_backup::{RestoreGoal, RestorePoint, Scope, lineage};
 use sternpost_datadir::snapshot::{self, Compactions, Export, File};
@@ -73,15 +73,14 @@ fn continue_archive(
         tail.after,
         &no_members,
     )?;
-    let mut logs = combine::logs(&sources.directories, &candidate.logs);
+    let logs = combine::logs(&sources.directories, &candidate.logs);
     let fits = logs.iter().map(|it| it.may_have_led_to(&options));
     if fits.collect::<Result<Vec<_>, _>>()?.contains(&false) {
-        eprintln!(
-            "warning: {} is left out, because its last writes up to the end of {} differ: keep a copy of it",
+        bail!(
+            "{} doesn't continue {}, because their last writes differ: keep both, and run the command again without one of them",
             combine::log_names(&sources.directories, &candidate.logs),
             candidate.name
         );
-        logs.clear();
     }
     let state = IntactLog::replay(&logs, Some(&options))?;
     Ok((state.expect("the store has an applied entry").view, members))
