@@ -4,7 +4,7 @@
 //! [`Inventory::read`] reads them all, and tells whose data it is, how new, and what is damaged. It
 //! judges the log, and its fit to the store, with the functions that a start uses.
 
-use crate::takeover::etcd_database;
+use crate::{snapshot::may_be_snapshot, takeover::etcd_database};
 use anyhow::{anyhow, bail};
 use std::{
     fs::{self, File, TryLockError},
@@ -145,7 +145,7 @@ impl Inventory {
     }
 }
 
-/// Fails if a directory without data has subdirectories in which an operator may expect some.
+/// Fails if a directory without data has subdirectories or files in which an operator may expect some.
 pub fn check_vacant(dir: &Path) -> anyhow::Result<()> {
     let own = [
         layout::member,
@@ -162,6 +162,13 @@ pub fn check_vacant(dir: &Path) -> anyhow::Result<()> {
         if path.is_dir() && !is_of_volume && !own.contains(&path) {
             bail!(
                 "{} is not a data directory, but {} may contain one: name the directory that has `member`, pass backups as --backup-url, or leave it out",
+                dir.display(),
+                path.display()
+            );
+        }
+        if path.is_file() && !is_of_volume && may_be_snapshot(&path) {
+            bail!(
+                "{} is not a data directory, but {} may be a snapshot: name each snapshot file itself, or leave the directory out",
                 dir.display(),
                 path.display()
             );

@@ -30,4 +30,5 @@ pub use import::{
     import_without_alarms, leases,
 };
 pub use origin::{Origin, origin};
+pub(crate) use packing::may_be_snapshot;
 pub use status::status;

@@ -3,7 +3,7 @@
 
 use super::frames::Codec;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use std::{fs::File, os::unix::fs::FileExt as _};
+use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
 
 /// This much of a file shows its format.
 pub(super) const HEAD_BYTES: usize = 512;
@@ -118,6 +118,13 @@ impl Packed {
             offset += read as u64;
         }
     }
+}
+
+/// Whether a file begins like a snapshot in any form, or can't be read.
+pub(crate) fn may_be_snapshot(path: &Path) -> bool {
+    let mut head = [0; HEAD_BYTES];
+    let read = File::open(path).and_then(|file| file.read_at(&mut head, 0));
+    read.is_err() || is_readable(&head) || Packed::of(&head).is_some()
 }
 
 /// Whether a file begins like a snapshot.
