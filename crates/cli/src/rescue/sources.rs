@@ -25,6 +25,7 @@ use sternpost_backup::Location;
 use sternpost_datadir::{
     inventory::{Holding, Inventory, check_vacant},
     snapshot::{File, NoSpace},
+    takeover::log_files,
 };
 use sternpost_raft::{IntactLog, NewestState, wal::Contents};
 use sternpost_storage::{ReadView, layout};
@@ -201,11 +202,30 @@ impl Sources {
         }
         let found = find(dir, wal)?;
         if found.holding == Holding::Nothing {
-            check_vacant(dir)?;
-            eprintln!("{} contains no member's data and no backups", dir.display());
-            return Ok(());
+            return self.report_vacant(dir, &found, given);
         }
         self.add_member(dir, found, given)
+    }
+
+    /// Says what is in a directory that yields no state.
+    fn report_vacant(
+        &mut self,
+        dir: &Path,
+        found: &Inventory,
+        given: &Arguments<'_>,
+    ) -> anyhow::Result<()> {
+        let has_log = |dir: &&Path| log_files(dir).is_ok_and(|it| !it.is_empty());
+        if let Some(wal) = [found.wal.as_path(), dir].into_iter().find(has_log) {
+            let loss = format!(
+                "etcd's log in {} is left out, because it can't be read without its database: keep a copy of it, because it may have writes that the other sources lack",
+                wal.display()
+            );
+            self.report(&loss, given);
+        } else {
+            check_vacant(dir)?;
+            eprintln!("{} contains no member's data and no backups", dir.display());
+        }
+        Ok(())
     }
 
     /// Adds Sternpost's data or etcd's. If a directory has both, the higher revision counts.
