@@ -118,7 +118,7 @@ fn next_step(sources: &Sources, plan: &Plan<'_>, single: Option<&Directory>) -> 
                 "There is no data to restore: check the other members, snapshot files and --backup-url.\n{replace}"
             );
         }
-        Outcome::Choose => return steps::choice(sources, plan),
+        Outcome::Choose => return steps::choice(sources, plan, None),
         Outcome::Start(start) => steps::start(sources, start),
         Outcome::Restore(newest) if single.is_some() && newest.members.len() > 1 => {
             replace + &steps::restore(sources, newest)

@@ -46,7 +46,8 @@ impl MemberFlags {
         }
     }
 
-    fn arguments(&self) -> Vec<String> {
+    /// The flags that are set, as a command line has them.
+    pub fn arguments(&self) -> Vec<String> {
         let flags = [
             ("name", &self.name),
             ("data-dir", &self.data_dir),

@@ -97,7 +97,7 @@ impl Restore {
                 ));
             }
             (Some(file), None) => target.restore_file(file, self.skip_hash_check),
-            (None, None) => target.restore_newest(&self.read_sources()?),
+            (None, None) => target.restore_newest(&self.read_sources()?, &self.flags(bump)),
         };
         restored.map_err(Failure::work)?;
         Ok(String::new())
@@ -122,6 +122,22 @@ impl Restore {
         (is_backup || text.contains("://") || path.is_dir()).then_some(text)
     }
 
+    /// The flags for restoring one of several histories: all that select no source. The revision is
+    /// raised in any case, because clients may have seen those of another history.
+    fn flags(&self, bump: Bump) -> Vec<String> {
+        let mut flags = match bump {
+            Bump::By(by) => vec![
+                format!("--bump-revision={by}"),
+                "--mark-compacted".to_owned(),
+            ],
+            Bump::None | Bump::Unused => vec!["--raise-revision".to_owned()],
+        };
+        flags.extend(self.member.arguments());
+        flags.extend(self.identity.argument());
+        flags.extend(self.skip_hash_check.then(|| "--skip-hash-check".to_owned()));
+        flags
+    }
+
     fn read_sources(&self) -> Result<Sources, Failure> {
         Sources::read(&Arguments {
             paths: &self.sources,
@@ -138,8 +154,9 @@ impl Restore {
 }
 
 impl Target {
-    /// Restores the newest state that the sources yield.
-    fn restore_newest(&self, sources: &Sources) -> anyhow::Result<()> {
+    /// Restores the newest state that the sources yield. If there are several, prints commands with
+    /// these `flags`.
+    fn restore_newest(&self, sources: &Sources, flags: &[String]) -> anyhow::Result<()> {
         for directory in &sources.directories {
             directory.check_log_is_related()?;
         }
@@ -147,7 +164,7 @@ impl Target {
         let newest = match plan.outcome {
             Outcome::Restore(newest) => newest,
             Outcome::Choose => {
-                eprintln!("\n{}", steps::choice(sources, &plan));
+                eprintln!("\n{}", steps::choice(sources, &plan, Some(flags)));
                 bail!("the sources have several histories: run one of the commands above");
             }
             Outcome::NoData | Outcome::Start(_) => bail!(

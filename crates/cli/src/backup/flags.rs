@@ -102,6 +102,12 @@ pub struct IdentityFlag {
 }
 
 impl IdentityFlag {
+    /// The flag as a command line has it, if it is set.
+    pub fn argument(&self) -> Option<String> {
+        let path = self.identity.as_ref()?;
+        Some(format!("--identity={}", path.display()))
+    }
+
     /// Reads the secret keys from the `--identity` file.
     pub fn keys(&self) -> anyhow::Result<Keys> {
         let identities = self.identity.as_deref().map(Identities::read);

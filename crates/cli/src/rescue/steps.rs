@@ -89,13 +89,13 @@ pub fn restore(sources: &Sources, newest: &Candidate) -> String {
         .then_some("If the member uses --wal-dir, move its old log away, and add that flag.\n");
     format!(
         "Unless another disk or backup has newer data, stop all members, and run:\n{}It makes one member, which serves alone on any host, and prints how to add the others.\n{}",
-        command(sources, newest),
+        command(sources, newest, None),
         log_dir.unwrap_or_default()
     )
 }
 
-/// Lets the operator choose between histories.
-pub fn choice(sources: &Sources, plan: &Plan<'_>) -> String {
+/// Lets the operator choose between histories. The commands repeat the `flags` of a restore.
+pub fn choice(sources: &Sources, plan: &Plan<'_>, flags: Option<&[String]>) -> String {
     let mut text = "There are several histories. Each may have writes that the others lack, and they can't be merged.\nKeep all files, and restore one:\n".to_owned();
     for newest in &plan.newest {
         let own = &newest.history.lineage[0];
@@ -103,7 +103,7 @@ pub fn choice(sources: &Sources, plan: &Plan<'_>) -> String {
             0 => String::new(),
             millis => format!(", {} at {}", own.cause, format_time(millis)),
         };
-        let (state, command) = (describe(sources, newest), command(sources, newest));
+        let (state, command) = (describe(sources, newest), command(sources, newest, flags));
         text += &format!("Timeline {}{origin}: {state}\n{command}", own.timeline);
     }
     text
@@ -155,7 +155,17 @@ fn addition(member: &MemberRecord) -> String {
     )
 }
 
-fn command(sources: &Sources, newest: &Candidate) -> String {
+fn command(sources: &Sources, newest: &Candidate, flags: Option<&[String]>) -> String {
+    let flags = match flags {
+        Some(flags) => Vec::from_iter(flags.iter().map(|it| quote(it))).join(" "),
+        None => suggested_flags(sources, newest),
+    };
+    let selection = selection(sources, newest).join(" ");
+    format!("  sternpost snapshot restore {selection} {flags}\n")
+}
+
+/// The flags for a restore into a new directory, under the name of a former member.
+fn suggested_flags(sources: &Sources, newest: &Candidate) -> String {
     let owners = [newest].into_iter().chain(&sources.candidates);
     let members = owners
         .filter_map(Candidate::member)
@@ -164,8 +174,7 @@ fn command(sources: &Sources, newest: &Candidate) -> String {
     let name = name.unwrap_or("default");
     let now = Utc::now().format("%Y%m%d-%H%M%S%3f");
     format!(
-        "  sternpost snapshot restore {} --raise-revision --name {} --data-dir {}\n",
-        selection(sources, newest).join(" "),
+        "--raise-revision --name {} --data-dir {}",
         quote(name),
         quote(&format!("restored-{now}/{}", name.replace('/', "_")))
     )
