@@ -10,7 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_backup::lineage;
-use sternpost_datadir::snapshot::{self, Compactions, File};
+use sternpost_datadir::{
+    inventory::Inventory,
+    snapshot::{self, Compactions, File},
+};
 use sternpost_proto::internal::MemberRecord;
 use sternpost_storage::StatePoint;
 
@@ -18,12 +21,19 @@ use sternpost_storage::StatePoint;
 pub struct SnapshotFile {
     /// The argument that has led to the file.
     pub path: PathBuf,
+    /// The content of that directory, if the file is the database of an etcd member.
+    pub member: Option<Inventory>,
     pub file: File,
 }
 
 impl SnapshotFile {
     /// Reads all rows of the history. `position` is the place that the file gets in the sources.
-    pub fn read(path: &Path, file: File, position: usize) -> anyhow::Result<(Self, Candidate)> {
+    pub fn read(
+        path: &Path,
+        member: Option<Inventory>,
+        file: File,
+        position: usize,
+    ) -> anyhow::Result<(Self, Candidate)> {
         let compacted = Compactions::of(&file)?.scheduled;
         let mut revision = compacted.max(1);
         file.each(b"key", &mut |key, _| {
@@ -52,7 +62,7 @@ impl SnapshotFile {
             ..Candidate::new(name, Base::File(position), Condition::Snapshot, history)
         };
         let path = path.to_owned();
-        Ok((Self { path, file }, candidate))
+        Ok((Self { path, member, file }, candidate))
     }
 
     /// The changes in some ranges of revisions.

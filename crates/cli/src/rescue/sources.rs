@@ -120,7 +120,7 @@ impl Sources {
             if url.contains("://") {
                 self.add_backups(&url, open(&url)?);
             } else if path.is_file() {
-                self.add_file(path, path, given.checks_hash, given)?;
+                self.add_file(path, None, given)?;
             } else if layout::member(path).exists() || find(path, None)?.holding != Holding::Nothing
             {
                 dirs.push(path.as_path());
@@ -153,14 +153,16 @@ impl Sources {
         self.locations.push((url.to_owned(), backups));
     }
 
-    /// Adds the file at `path`, to which the operator's `argument` has led.
+    /// Adds a snapshot file, or the database in the directory of an etcd `member`.
     fn add_file(
         &mut self,
         argument: &Path,
-        path: &Path,
-        checks_hash: bool,
+        member: Option<Inventory>,
         given: &Arguments<'_>,
     ) -> anyhow::Result<()> {
+        let database = member.as_ref().map(|it| layout::etcd_database(&it.member));
+        let path = database.as_deref().unwrap_or(argument);
+        let checks_hash = given.checks_hash && member.is_none();
         // A file that this user may not read is not damaged.
         fs::File::open(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         let read = File::open(path).and_then(|file| {
@@ -170,7 +172,7 @@ impl Sources {
                 print::length(file.bytes())
             );
             checks_hash.then(|| file.check()).transpose()?;
-            SnapshotFile::read(argument, file, self.files.len())
+            SnapshotFile::read(argument, member, file, self.files.len())
         });
         match read {
             Ok((file, candidate)) => {
@@ -273,7 +275,7 @@ impl Sources {
                         &format!("etcd's log in {} is left out: {error}", found.wal.display()),
                         given,
                     );
-                    self.add_file(dir, &layout::etcd_database(&found.member), false, given)?;
+                    self.add_file(dir, Some(found), given)?;
                 }
             }
         }

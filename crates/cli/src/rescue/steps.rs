@@ -10,6 +10,7 @@ use chrono::Utc;
 use std::path::Path;
 use sternpost_backup::format_time;
 use sternpost_config::Config;
+use sternpost_datadir::inventory::Inventory;
 use sternpost_proto::internal::MemberRecord;
 use sternpost_storage::layout;
 
@@ -191,11 +192,15 @@ fn selection(sources: &Sources, newest: &Candidate) -> Vec<String> {
     };
     // Each directory, with the directory that has its log.
     let (mut pairs, mut words) = (Vec::new(), Vec::new());
+    let mut dirs = Vec::new();
     for candidate in sources.candidates.iter().filter(is_contained) {
         match candidate.base {
             Base::Store(nth) if is_foreign(nth) => pairs.push((nth, candidate.logs[0])),
             Base::Store(nth) => pairs.push((nth, nth)),
-            Base::File(nth) => words.push(word(&sources.files[nth].path)),
+            Base::File(nth) => match (&sources.files[nth].path, &sources.files[nth].member) {
+                (path, Some(found)) => dirs.push((path.as_path(), found, found.wal.as_path())),
+                (path, None) => words.push(word(path)),
+            },
             Base::Backups(nth) if candidate.history.timeline() == newest.history.timeline() => {
                 let url = quote(&sources.locations[nth].0);
                 words.push(format!("{url} --timeline {}", newest.history.timeline()));
@@ -205,7 +210,7 @@ fn selection(sources: &Sources, newest: &Candidate) -> Vec<String> {
         let logs = candidate.logs.iter().filter(|nth| !is_foreign(**nth));
         pairs.extend(logs.map(|nth| (*nth, *nth)));
     }
-    if let (Base::Backups(nth), [], [_]) = (newest.base, &pairs[..], &words[..]) {
+    if let (Base::Backups(nth), [], [], [_]) = (newest.base, &pairs[..], &dirs[..], &words[..]) {
         // Alone, the backups would have to reach their newest state, which may lie behind a gap.
         let (timeline, last) = (newest.history.timeline(), newest.history.last);
         let state = match last.index {
@@ -217,17 +222,27 @@ fn selection(sources: &Sources, newest: &Candidate) -> Vec<String> {
     pairs.sort_unstable();
     pairs.dedup();
     let all = &sources.directories;
-    let names_logs = pairs
-        .iter()
-        .any(|(dir, log)| dir != log || all[*log].has_separate_log());
     for (dir, log) in pairs {
+        let (dir, wal) = (&all[dir], all[log].inventory.wal.as_path());
+        dirs.push((dir.path.as_path(), &dir.inventory, wal));
+    }
+    words.extend(directory_words(&dirs));
+    words
+}
+
+/// Names each directory, and either all of their logs or none.
+fn directory_words(dirs: &[(&Path, &Inventory, &Path)]) -> Vec<String> {
+    let names_logs = dirs
+        .iter()
+        .any(|(_, found, wal)| *wal != layout::log(&found.member, None));
+    let mut words = Vec::new();
+    for &(path, found, wal) in dirs {
         // The data directory would bring in its retired data, which may be another history.
-        words.push(word(match layout::retired(&all[dir].path).is_dir() {
-            true => &all[dir].inventory.member,
-            false => &all[dir].path,
+        words.push(word(match layout::retired(path).is_dir() {
+            true => &found.member,
+            false => path,
         }));
-        let wal = format!("--source-wal-dir {}", word(&all[log].inventory.wal));
-        words.extend(names_logs.then_some(wal));
+        words.extend(names_logs.then(|| format!("--source-wal-dir {}", word(wal))));
     }
     words
 }
