@@ -200,6 +200,14 @@ pub(crate) fn has_store(dir: &Path) -> bool {
     })
 }
 
+/// Whether a store is as its import has left it. RocksDB adds an `OPTIONS` file whenever any version
+/// opens a store for writing, and keeps the last two.
+pub(crate) fn is_unopened(store: &Path) -> bool {
+    let entries = fs::read_dir(store).into_iter().flatten().flatten();
+    let options = entries.filter(|it| it.file_name().as_encoded_bytes().starts_with(b"OPTIONS-"));
+    options.count() == 1
+}
+
 pub(crate) fn path_error(path: &Path, error: &io::Error) -> anyhow::Error {
     anyhow!("{}: {error}", path.display())
 }

@@ -7,13 +7,17 @@ use super::{
     etcd,
 };
 use crate::{
-    inventory::{Holding, Inventory, check_not_restoring},
+    inventory::{Holding, Inventory, check_not_restoring, is_unopened},
     takeover::ModeFile,
 };
 use anyhow::bail;
-use std::{fs::File, path::PathBuf};
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
 use sternpost_config::Config;
-use sternpost_storage::layout;
+use sternpost_raft::wal::Contents;
+use sternpost_storage::{StorageOptions, layout};
 
 /// A data directory that is locked by this process. Dropping it releases the lock.
 #[derive(Debug)]
@@ -59,6 +63,7 @@ impl DataDir {
                 config.data_dir.display()
             );
         }
+        check_log_is_not_of_earlier_restore(&found)?;
         make_dir(&wal)?;
         make_dir(&found.store)?;
         let of_etcd = layout::etcd_snap(&member);
@@ -79,6 +84,28 @@ impl DataDir {
     pub fn mode_file(&self) -> ModeFile {
         ModeFile::of(&self.member, &self.wal)
     }
+}
+
+/// Two restores of the same data have the same IDs. But no write in `--wal-dir` can have come from a
+/// restored store that no member has opened yet, and whose own log is still in its default place.
+fn check_log_is_not_of_earlier_restore(found: &Inventory) -> anyhow::Result<()> {
+    let own = layout::log(&found.member, None);
+    let has_own_log = || Contents::of(&own).is_ok_and(|it| it.has_log);
+    if found.wal == own || !is_unopened(&found.store) || !has_own_log() {
+        return Ok(());
+    }
+    let store = StorageOptions::for_import(&found.store);
+    let read = |wal: &Path| sternpost_raft::inspect(wal, &store, false, &mut |_| {});
+    let (restored, given) = (read(&own)?, read(&found.wal)?);
+    if given.identity == restored.identity && given.log.has_writes() && !restored.log.has_writes() {
+        bail!(
+            "the restored store in {} has never been started, but the raft log in {} has the writes of an earlier restore: move that log away, and put the files of {} there",
+            found.store.display(),
+            found.wal.display(),
+            own.display()
+        );
+    }
+    Ok(())
 }
 
 #[cfg(test)]
