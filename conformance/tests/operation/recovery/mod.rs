@@ -11,7 +11,9 @@ mod hosts;
 mod operator;
 mod page;
 mod remains;
+mod restored;
 mod site;
+mod sources;
 mod steps;
 mod world;
 
