@@ -10,7 +10,7 @@ use crate::{
     schema::{Family, corrupt, meta},
 };
 use prost::Message as _;
-use sternpost_proto::internal::{History, TermSpan};
+use sternpost_proto::internal::{History, StoredMembership, TermSpan};
 
 /// The maximum number of stored terms. Calls between members carry them, at about 25 bytes each.
 const TERMS_MAX: usize = 64;
@@ -33,8 +33,9 @@ pub(crate) fn note(writer: &mut Writer, entry: &Entry) {
 fn begin(writer: &mut Writer, before: LogMark, entry: &Entry) {
     let revision = writer.state.revision;
     let mut applied = up_to(&writer.cluster.terms, before, revision);
-    let id = match entry.payload {
-        EntryPayload::TermStart(id) => id,
+    let id = match &entry.payload {
+        EntryPayload::TermStart(id) => *id,
+        EntryPayload::Membership(bytes) => sole_voter(bytes).unwrap_or(0),
         _ => 0,
     };
     applied.push(span(entry.mark, id, revision));
@@ -45,6 +46,19 @@ fn begin(writer: &mut Writer, before: LogMark, entry: &Entry) {
     let row = History { applied, logged };
     writer.overlay.put_meta(meta::TERMS, &row.encode_to_vec());
     writer.cluster.terms = row.applied.into();
+}
+
+/// `--force-new-cluster` makes a term whose only entry is a membership with one voter. That member's
+/// ID serves as the term's, because the old cluster may elect a leader in a term of the same number.
+fn sole_voter(membership: &[u8]) -> Option<u64> {
+    let configs = StoredMembership::decode(membership)
+        .ok()?
+        .membership?
+        .configs;
+    match configs.last()?.ids[..] {
+        [id] => Some(id),
+        _ => None,
+    }
 }
 
 /// The stored terms, continued to the last applied entry.

@@ -4,8 +4,9 @@
 //! log. All earlier entries stay, even if they were not known to be committed, because they may
 //! have been acknowledged.
 //!
-//! The entry has a new term, so that no entry of the old cluster can be mistaken for it. It is marked
-//! as committed, so the node applies it before it answers any call of the old members.
+//! The entry has a new term, to which the store gives this member's ID, so that no entry of the old
+//! cluster can be mistaken for it. It is marked as committed, so the node applies it before it
+//! answers any call of the old members.
 
 use super::log_builder::Silent;
 use crate::{

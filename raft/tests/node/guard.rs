@@ -372,6 +372,9 @@ async fn a_forced_member_has_left_the_old_history_before_it_answers() {
     };
     assert_eq!(admit(5), Err(PeerError::Removed));
     assert_eq!(admit(6), Err(PeerError::RemovedWithWrites));
+    // The old members have elected a leader in term 2, which is also the forced term.
+    let elected = node.endpoint().admit_call(&second(), &history(2, 22, 6));
+    assert_eq!(elected, Err(PeerError::RemovedWithWrites));
     end(node).await;
 }
 
