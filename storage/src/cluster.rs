@@ -57,6 +57,8 @@ pub(crate) struct ClusterState {
     pub lineage: Arc<[Timeline]>,
     /// The terms of the applied entries. The newest one is as of its first entry.
     pub terms: Arc<[TermSpan]>,
+    /// The index of the last write that needs no revision.
+    pub last_keyless_write: u64,
     /// The rules that limit clients and prefixes.
     pub limits: Limits,
 }
@@ -64,6 +66,7 @@ pub(crate) struct ClusterState {
 impl ClusterState {
     /// Loads the state from the column family `meta`.
     pub(crate) fn load(read: &dyn Read) -> Result<Self, Fault> {
+        let history = crate::terms::load(read)?;
         let mut state = Self {
             raised_level: feature_level::load(read)?,
             alarms: Arc::new(load_alarms(read)?),
@@ -76,7 +79,8 @@ impl ClusterState {
                 get_owned(read, Family::Meta, meta::ETCD_MEMBERS)?.as_deref(),
             ),
             lineage: load_lineage(read)?.into(),
-            terms: crate::terms::load(read)?.into(),
+            terms: history.applied.into(),
+            last_keyless_write: history.last_keyless_write,
             limits: Limits::load(read)?,
             ..Self::default()
         };

@@ -10,7 +10,7 @@ use crate::{
     schema::{Family, corrupt, meta},
 };
 use prost::Message as _;
-use sternpost_proto::internal::{History, StoredMembership, TermSpan};
+use sternpost_proto::internal::{History, StoredMembership, TermSpan, command::Verb};
 
 /// The maximum number of stored terms. Calls between members carry them, at about 25 bytes each.
 const TERMS_MAX: usize = 64;
@@ -42,10 +42,37 @@ fn begin(writer: &mut Writer, before: LogMark, entry: &Entry) {
     while applied.len() > TERMS_MAX {
         applied.remove(OLDEST_KEPT);
     }
-    let logged = Vec::new();
-    let row = History { applied, logged };
-    writer.overlay.put_meta(meta::TERMS, &row.encode_to_vec());
-    writer.cluster.terms = row.applied.into();
+    writer.cluster.terms = applied.into();
+    writer.has_unsaved_terms = true;
+}
+
+/// Records an entry that has succeeded, if it is a client's write that the revision may not show.
+#[inline]
+pub(crate) fn note_write(writer: &mut Writer, entry: &Entry) {
+    let EntryPayload::Command(command) = &entry.payload else {
+        return;
+    };
+    let is_keyless_write = match &command.verb {
+        Some(Verb::LeaseGrant(_) | Verb::Auth(_) | Verb::Limits(_)) => true,
+        Some(Verb::LeaseRevoke(revoke)) => revoke.expired_in_term == 0,
+        _ => false,
+    };
+    if is_keyless_write && writer.cluster.etcd_members == EtcdMembers::None {
+        writer.cluster.last_keyless_write = entry.mark.index;
+        writer.has_unsaved_terms = true;
+    }
+}
+
+/// Adds the row to the pending changes, if it is outdated.
+pub(crate) fn save(writer: &mut Writer) {
+    if std::mem::take(&mut writer.has_unsaved_terms) {
+        let row = History {
+            applied: writer.cluster.terms.to_vec(),
+            logged: Vec::new(),
+            last_keyless_write: writer.cluster.last_keyless_write,
+        };
+        writer.overlay.put_meta(meta::TERMS, &row.encode_to_vec());
+    }
 }
 
 /// `--force-new-cluster` makes a term whose only entry is a membership with one voter. That member's
@@ -81,11 +108,10 @@ fn span(mark: LogMark, id: u64, revision: i64) -> TermSpan {
     }
 }
 
-pub(crate) fn load(read: &dyn Read) -> Result<Vec<TermSpan>, Fault> {
+pub(crate) fn load(read: &dyn Read) -> Result<History, Fault> {
     let row = get_owned(read, Family::Meta, meta::TERMS)?.unwrap_or_default();
     let stored = History::decode(&row[..]);
-    let stored = stored.map_err(|error| corrupt(Family::Meta, meta::TERMS, &error.to_string()))?;
-    Ok(stored.applied)
+    stored.map_err(|error| corrupt(Family::Meta, meta::TERMS, &error.to_string()))
 }
 
 impl ReadView {
@@ -98,13 +124,54 @@ impl ReadView {
             _ => Vec::new(),
         }
     }
+
+    /// The index of a client's last change of leases, users, roles or limits; 0 if none is known.
+    pub fn last_keyless_write(&self) -> u64 {
+        self.cluster().last_keyless_write
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{StateMachine, backend::Memory};
+    use crate::{StateMachine, backend::Memory, fixture::command};
     use std::sync::Arc;
+    use sternpost_proto::{
+        etcdserverpb::AuthRoleAddRequest,
+        internal::{AuthChange, LeaseCheckpoints, LeaseGrant, LeaseRevoke, auth_change::Change},
+    };
+
+    #[test]
+    fn only_a_clients_successful_change_is_a_keyless_write() {
+        let grant = |id| Verb::LeaseGrant(LeaseGrant { id, ttl_secs: 9 });
+        let revoke = |id, expired_in_term| {
+            Verb::LeaseRevoke(LeaseRevoke {
+                id,
+                expired_in_term,
+            })
+        };
+        let change = Some(Change::RoleAdd(AuthRoleAddRequest { name: "r".into() }));
+        let backend = Arc::new(Memory::default());
+        for (index, verb, expected) in [
+            (1, grant(1), 1),
+            (2, grant(2), 2),
+            (3, grant(2), 2),
+            (4, Verb::LeaseCheckpoints(LeaseCheckpoints::default()), 2),
+            (5, revoke(1, 1), 2),
+            (6, revoke(2, 0), 6),
+            (7, Verb::Auth(AuthChange { change }), 7),
+        ] {
+            let entry = Entry {
+                mark: LogMark { term: 1, index },
+                payload: EntryPayload::Command(Arc::new(command(verb))),
+                is_awaited: false,
+            };
+            let open = || StateMachine::on(backend.clone()).unwrap();
+            open().apply_batch(&[entry]).unwrap();
+            let found = open().read_handle().view().last_keyless_write();
+            assert_eq!(found, expected, "after entry {index}");
+        }
+    }
 
     #[test]
     fn the_oldest_and_the_newest_terms_survive_a_restart() {

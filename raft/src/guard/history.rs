@@ -59,16 +59,25 @@ pub(super) fn fit_one_log(one: LogId, other: LogId) -> bool {
     one.cmp(&other) == one.index.cmp(&other.index)
 }
 
-/// Whether `own` has left `other`, and has changed keys since. Elections alone lose nothing.
+/// Whether `own` has left `other`, and has applied writes since. Elections alone lose nothing.
 pub(crate) fn has_writes_missing_from(own: &History, other: &History) -> bool {
     let shared = |span: &TermSpan| {
         let theirs = newest(&other.applied)
             .iter()
             .find(|it| it.term == span.term)?;
-        (!has_other_id(other, span.term, span.id)).then(|| span.revision.min(theirs.revision))
+        let end = (
+            span.last.min(theirs.last),
+            span.revision.min(theirs.revision),
+        );
+        (!has_other_id(other, span.term, span.id)).then_some(end)
     };
-    let shared_revision = newest(&own.applied).iter().rev().find_map(shared);
-    conflict(own, other) && own.applied.last().map(|it| it.revision) > shared_revision
+    let has_writes = own.applied.last().is_some_and(|latest| {
+        let end = newest(&own.applied).iter().rev().find_map(shared);
+        end.is_none_or(|(index, revision)| {
+            own.last_keyless_write > index || latest.revision > revision
+        })
+    });
+    conflict(own, other) && has_writes
 }
 
 #[cfg(test)]
@@ -88,6 +97,7 @@ mod tests {
         History {
             applied: applied.iter().map(span).collect(),
             logged: logged.iter().map(span).collect(),
+            last_keyless_write: 0,
         }
     }
 
@@ -140,6 +150,21 @@ mod tests {
         assert!(is_missing(&[[2, 22, 10, 51, 6]]));
         assert!(is_missing(&[SECOND, THIRD]));
         assert!(is_missing(&[[9, 99, 55, 58, 2]]));
+    }
+
+    #[test]
+    fn only_keyless_writes_after_the_parting_are_missing() {
+        let forced = history(&[SECOND, [3, 1, 51, 51, 5]], &[]);
+        for applied in [&[[2, 22, 10, 55, 5]][..], &[SECOND, [3, 33, 51, 55, 5]]] {
+            let is_missing = |last_keyless_write| {
+                let own = History {
+                    last_keyless_write,
+                    ..history(applied, &[])
+                };
+                has_writes_missing_from(&own, &forced)
+            };
+            assert_eq!([0, 50, 51].map(is_missing), [false, false, true]);
+        }
     }
 
     #[test]

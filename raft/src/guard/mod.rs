@@ -93,9 +93,14 @@ impl Guard {
         }
         // In this order, a term that is being applied is in at least one list.
         let mut logged = self.parts.log.term_starts();
-        let applied = self.parts.reads.view().terms();
+        let view = self.parts.reads.view();
+        let applied = view.terms();
         logged.retain(|start| applied.last().is_none_or(|it| it.last < start.first));
-        History { applied, logged }
+        History {
+            applied,
+            logged,
+            last_keyless_write: view.last_keyless_write(),
+        }
     }
 
     /// How this member's log began.
@@ -103,7 +108,7 @@ impl Guard {
         earlier_versions::origin(&self.parts)
     }
 
-    /// Whether this member has changed keys since its history has left `theirs`.
+    /// Whether this member has applied writes since its history has left `theirs`.
     pub fn has_writes_missing_from(&self, theirs: &History) -> bool {
         history::has_writes_missing_from(&self.history(), theirs)
     }

@@ -150,7 +150,7 @@ fn history(term: u64, id: u64, last: u64) -> pb::History {
     };
     pb::History {
         applied: vec![span],
-        logged: Vec::new(),
+        ..Default::default()
     }
 }
 
@@ -375,6 +375,25 @@ async fn a_forced_member_has_left_the_old_history_before_it_answers() {
     // The old members have elected a leader in term 2, which is also the forced term.
     let elected = node.endpoint().admit_call(&second(), &history(2, 22, 6));
     assert_eq!(elected, Err(PeerError::RemovedWithWrites));
+    end(node).await;
+}
+
+#[tokio::test]
+async fn a_lease_is_a_write_that_a_remover_may_lack() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = leading(options(dir.path())).await;
+    let publish = || command(Verb::MemberAttributes(pb::MemberAttributes::default()));
+    node.propose(publish()).await.unwrap();
+    let guard = node.endpoint().guard();
+    let mut forced = guard.history();
+    let shared = *forced.applied.last().unwrap();
+    let next = history(shared.term + 1, 2, shared.last + 1);
+    forced.applied.extend(next.applied);
+    node.propose(publish()).await.unwrap();
+    assert!(!guard.has_writes_missing_from(&forced));
+    let grant = Verb::LeaseGrant(pb::LeaseGrant { id: 7, ttl_secs: 9 });
+    node.propose(command(grant)).await.unwrap();
+    assert!(guard.has_writes_missing_from(&forced));
     end(node).await;
 }
 

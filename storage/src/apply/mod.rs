@@ -52,6 +52,9 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         Err(ReadError::Fault(fault)) => return Err(fault),
     };
     let done = txn.finish();
+    if response.is_ok() {
+        crate::terms::note_write(writer, entry);
+    }
     Ok(Applied {
         mark: entry.mark,
         revision: done.revision,

@@ -33,6 +33,8 @@ pub(crate) struct Writer {
     pub page_counts: Arc<PageCounts>,
     pub state: StateRow,
     pub cluster: ClusterState,
+    /// Whether the row of the terms is outdated. It is large, so a batch writes it only once.
+    pub has_unsaved_terms: bool,
     /// The format version of the stored rows.
     format: u32,
     /// Called when the disk is full.
@@ -81,6 +83,7 @@ impl Writer {
             page_counts: Arc::default(),
             state,
             cluster,
+            has_unsaved_terms: false,
             format: format.max(schema::FORMAT_WITHOUT_AUTH),
             on_disk_full: Box::new(|_| false),
             spill_bytes: SPILL_BYTES,
@@ -179,8 +182,8 @@ impl Writer {
         self.clear_pending().map(|()| true)
     }
 
-    /// Adds the changed rows of the key count table, and the state row (revision, applied mark and
-    /// digest), to the pending changes.
+    /// Adds the changed rows of the key count table and the terms, and the state row (revision,
+    /// applied mark and digest), to the pending changes.
     fn add_state_rows(&mut self) -> Result<(), Fault> {
         let base = below_overlay(&self.spill, &*self.backend);
         self.counts.store(&mut self.overlay, base)?;
@@ -190,6 +193,7 @@ impl Writer {
             |key| key.extend_from_slice(meta::STATE),
             |value| state.encode(value),
         );
+        crate::terms::save(self);
         failpoint!("beforeCommit", Fault::Backend);
         Ok(())
     }
