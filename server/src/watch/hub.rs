@@ -14,7 +14,7 @@
 use super::{
     backlog::{Backlog, ReadAhead},
     delivery::{Counts, Delivery},
-    large::{LargeResponses, LargeRevision, Outcomes, SHARED_BYTES_MIN},
+    large::{LargeResponses, LargeRevision, Outcome, Outcomes, SHARED_BYTES_MIN},
     limits::Limits,
     memory::QueueMemory,
     previous::PreviousLimits,
@@ -139,6 +139,7 @@ pub struct Hub {
     shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
     history_wanted: Notify,
+    memory_wanted: Notify,
     /// Has one permit, which a short turn holds; see [`LAST_TURN_REVISIONS`].
     last_turn: Semaphore,
     blocked: Notify,
@@ -163,6 +164,7 @@ impl Hub {
             shared,
             state: Arc::new(Mutex::new(state)),
             history_wanted: Notify::new(),
+            memory_wanted: Notify::new(),
             last_turn: Semaphore::new(1),
             blocked: Notify::new(),
             events_queued: Notify::new(),
@@ -187,6 +189,9 @@ impl Hub {
         self.report(&mut state);
         if state.delivery.wants_history() {
             self.history_wanted.notify_one();
+        }
+        if state.delivery.next_demand().is_some() {
+            self.memory_wanted.notify_one();
         }
         if state.delivery.has_blocked() {
             self.blocked.notify_one();
@@ -231,6 +236,7 @@ impl Hub {
         tokio::select! {
             () = self.follow(feed) => self.with(|delivery| delivery.end_all(End::Stopped)),
             () = self.serve_history() => {},
+            () = self.serve_postponed() => {},
             () = self.follow_leadership() => {},
             () = self.repeat(&self.blocked, MEMORY_RETRY, Delivery::unblock) => {},
             () = self.repeat(&self.events_queued, EVICTION_INTERVAL, Delivery::evict) => {},
@@ -392,7 +398,7 @@ impl Hub {
         let unaffected = located.iter().filter(|(_, subs)| subs.is_none());
         deliver(
             unaffected
-                .map(|(it, _)| (it.clone(), Ok(Vec::new())))
+                .map(|(it, _)| (it.clone(), Outcome::Ready(Vec::new())))
                 .collect(),
         );
         // Each delivery visits all waiting watchers, so small responses are delivered together.
@@ -402,8 +408,9 @@ impl Hub {
             let outcome = (self.shared.large)
                 .get(reader, &large, &audience, subs)
                 .await?;
-            let parts = outcome.iter().flatten();
-            bytes += parts.map(|part| part.encoded.len()).sum::<usize>();
+            if let Outcome::Ready(parts) = &outcome {
+                bytes += parts.iter().map(|part| part.encoded.len()).sum::<usize>();
+            }
             outcomes.insert(audience, outcome);
             if bytes >= SHARED_BYTES_MIN {
                 deliver(std::mem::take(&mut outcomes));
@@ -412,6 +419,28 @@ impl Hub {
         }
         deliver(outcomes);
         Ok(())
+    }
+
+    /// Serves the watchers whose large responses wait for memory. Never returns.
+    async fn serve_postponed(&self) {
+        loop {
+            self.memory_wanted.notified().await;
+            let Some(demand) = self.with(|delivery| delivery.next_demand().cloned()) else {
+                continue;
+            };
+            let source = || LargeRevision {
+                view: self.node.reads().view(),
+                revision: demand.revision,
+                previous: PREVIOUS_LIMITS,
+            };
+            let outcome = self.shared.large.get_postponed(&demand, source).await;
+            // Without an outcome the watchers take another turn, which also reports a failed read.
+            let outcomes = Outcomes::from_iter(outcome.map(|it| (demand.audience.clone(), it)));
+            self.with(|delivery| delivery.resume_postponed(&demand));
+            self.after_reading(&self.node.reads().view(), |delivery| {
+                delivery.catch_up_large(demand.revision, &outcomes);
+            });
+        }
     }
 
     /// Moves a watcher that is far behind to the next change of its keys. Returns false if that

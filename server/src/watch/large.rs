@@ -2,6 +2,9 @@
 //!
 //! The events are read from the history in parts, and are encoded straight into one buffer. A member
 //! builds one such response at a time, in memory from its pool, and all hubs share the result.
+//!
+//! A turn never waits for that memory, which only a client may be able to release. It returns a
+//! [`Demand`], for which the hub waits beside its turns.
 
 use super::{
     encode::{Encodings, PART_BYTES, Part, Payload},
@@ -11,28 +14,52 @@ use super::{
     registry::{Form, Selector},
     response::FIELDS_BYTES,
 };
-use crate::error::ApiError;
+use crate::memory::ResponseMemory;
 use bytes::Bytes;
 use std::{
     collections::HashMap,
     ops::{ControlFlow, RangeInclusive},
     sync::{Arc, Weak},
+    time::Duration,
 };
 use sternpost_metrics::AdmissionEvent;
 use sternpost_storage::{Event, Fault, ReadError, ReadView};
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::sleep};
 
 /// The memory of the events that are read at once.
 const READ_BYTES: usize = 1 << 20;
 /// Smaller responses are not worth sharing between hubs.
 pub const SHARED_BYTES_MIN: usize = 256 << 10;
+/// Memory counts as short while a response waits for it. So after a wait in vain, the next one begins
+/// this much later.
+const WAIT_PAUSE: Duration = Duration::from_secs(10);
 
 /// The watchers that get the same response.
 pub type Audience = (Selector, Form);
-/// The messages for each audience, or why the member can't send them.
-pub type Outcomes = HashMap<Audience, Result<Payload, ApiError>>;
+/// The outcome for each audience.
+pub type Outcomes = HashMap<Audience, Outcome>;
 /// The sub-revisions of the first and the last event of an audience.
 pub type Subs = RangeInclusive<i64>;
+
+/// The result of building an audience's response.
+pub enum Outcome {
+    /// The messages. There are none if the audience has no events.
+    Ready(Payload),
+    /// The pool has no room for the response now.
+    Postponed(Arc<Demand>),
+    /// The pool can never hold the response.
+    TooLarge,
+}
+
+/// A response that waits for memory. It keeps no state of the store in use.
+pub struct Demand {
+    /// The revision of its events.
+    pub revision: i64,
+    /// Its watchers.
+    pub audience: Audience,
+    subs: Subs,
+    bytes: usize,
+}
 
 /// A revision, and the state that it is read from.
 #[derive(Clone)]
@@ -188,6 +215,8 @@ pub struct LargeResponses {
     fragment_bytes: usize,
     /// By revision and audience. The lock is held while a response is built.
     built: Mutex<HashMap<(i64, Audience), Weak<Encoded>>>,
+    /// Held from the wait for a response's memory until it is built, so that the next hub can share it.
+    waiting: Mutex<()>,
 }
 
 impl LargeResponses {
@@ -197,61 +226,85 @@ impl LargeResponses {
             memory,
             fragment_bytes,
             built: Mutex::default(),
+            waiting: Mutex::default(),
         }
     }
 
-    /// Returns an audience's messages. The inner error says why the member has no memory for them.
+    /// Builds or shares an audience's response, without waiting for memory.
     pub async fn get(
         &self,
         reader: &mut ReadThread,
         large: &LargeRevision,
         audience: &Audience,
         subs: Subs,
-    ) -> Result<Result<Payload, ApiError>, ReadError> {
-        let mut built = self.built.lock().await;
-        built.retain(|_, encoded| encoded.strong_count() > 0);
-        let key = (large.revision, audience.clone());
-        let encoded = match built.get(&key).and_then(Weak::upgrade) {
-            Some(encoded) => encoded,
-            None => match self.build(reader, large, audience, subs).await? {
-                Ok(encoded) => Arc::new(encoded),
-                Err(refusal) => return Ok(Err(refusal)),
-            },
-        };
-        if encoded.bytes.len() >= SHARED_BYTES_MIN {
-            built.insert(key, Arc::downgrade(&encoded));
+    ) -> Result<Outcome, ReadError> {
+        let memory = self.memory.response();
+        self.build(reader, large, (audience, subs), memory).await
+    }
+
+    /// Waits for the memory of a response, and builds it from the state that `source` then returns.
+    /// `None` if the wait or a read has failed.
+    pub async fn get_postponed(
+        &self,
+        demand: &Demand,
+        source: impl FnOnce() -> LargeRevision,
+    ) -> Option<Outcome> {
+        let _waiting = self.waiting.lock().await;
+        let key = (demand.revision, demand.audience.clone());
+        if let Some(encoded) = self.built.lock().await.get(&key).and_then(Weak::upgrade) {
+            return Some(Outcome::Ready(self.payload(demand.revision, &encoded)));
         }
-        Ok(Ok(self.payload(large.revision, &encoded)))
+        let Ok(memory) = self.memory.reserve(demand.bytes).await else {
+            sleep(WAIT_PAUSE).await;
+            return None;
+        };
+        let (mut reader, large) = (ReadThread::default(), source());
+        let events = (&demand.audience, demand.subs.clone());
+        self.build(&mut reader, &large, events, memory).await.ok()
     }
 
     async fn build(
         &self,
         reader: &mut ReadThread,
         large: &LargeRevision,
-        audience: &Audience,
-        subs: Subs,
-    ) -> Result<Result<Encoded, ApiError>, ReadError> {
+        (audience, subs): (&Audience, Subs),
+        mut memory: ResponseMemory,
+    ) -> Result<Outcome, ReadError> {
+        let mut built = self.built.lock().await;
+        built.retain(|_, encoded| encoded.strong_count() > 0);
+        let (revision, key) = (large.revision, (large.revision, audience.clone()));
+        if let Some(encoded) = built.get(&key).and_then(Weak::upgrade) {
+            return Ok(Outcome::Ready(self.payload(revision, &encoded)));
+        }
         let bytes_max = self.memory.response_max();
         let (source, wanted, part) = (large.clone(), audience.clone(), subs.clone());
         let measure = move || source.measure(&wanted, part, bytes_max);
         let bytes = reader.run(measure).await?;
         if bytes > bytes_max {
             AdmissionEvent::ResponseRefused.count();
-            return Ok(Err(ApiError::ResponseTooLarge));
+            return Ok(Outcome::TooLarge);
         }
-        let memory = match self.memory.reserve(bytes).await {
-            Ok(memory) => memory,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let (source, audience) = (large.clone(), audience.clone());
+        if !memory.try_grow(bytes) {
+            return Ok(Outcome::Postponed(Arc::new(Demand {
+                revision,
+                audience,
+                subs,
+                bytes,
+            })));
+        }
         let message_bytes = match audience.1.fragment {
             true => self.fragment_bytes,
             false => usize::MAX,
         };
-        let (source, wanted) = (large.clone(), audience.clone());
-        let encode = move || source.encode(&wanted, subs, bytes, message_bytes);
+        let encode = move || source.encode(&audience, subs, bytes, message_bytes);
         let mut encoded = reader.run(encode).await?;
         memory.attach(std::slice::from_mut(&mut encoded.bytes));
-        Ok(Ok(encoded))
+        let encoded = Arc::new(encoded);
+        if bytes >= SHARED_BYTES_MIN {
+            built.insert(key, Arc::downgrade(&encoded));
+        }
+        Ok(Outcome::Ready(self.payload(revision, &encoded)))
     }
 
     fn payload(&self, revision: i64, encoded: &Arc<Encoded>) -> Payload {

@@ -72,6 +72,11 @@ impl QueueMemory {
         self.account.response_max()
     }
 
+    /// Begins a reservation for a large response, which can grow without waiting.
+    pub fn response(&self) -> ResponseMemory {
+        self.account.response(0)
+    }
+
     /// Waits until the pool has room for a large response.
     pub async fn reserve(&self, bytes: usize) -> Result<ResponseMemory, ApiError> {
         let delay = AdmissionEvent::MemoryAwaited;

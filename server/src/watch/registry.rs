@@ -2,11 +2,12 @@
 //! matches events to them. This module uses no clocks or channels.
 //!
 //! Synced watchers with the same key or range form a group, so an event is matched once per distinct
-//! range instead of once per watcher. A watcher is in one of three states:
+//! range instead of once per watcher. A watcher is in one of four states:
 //!
 //! - Synced: all events matched so far are in its queue. New events reach it through its group.
 //! - Catching up: it needs events from the history, and takes turns with other watchers.
 //! - Stalled: its stream's queue is full. It is skipped until the queue has space.
+//! - Postponed: its next response is large, and waits for memory. It is skipped meanwhile.
 //!
 //! Invariant: for a watcher that is not synced, `next_revision` is the first revision that is not
 //! in its queue yet. For a synced watcher, `next_revision` is only a lower bound: events of older
@@ -14,13 +15,15 @@
 
 use super::{
     intervals::{End, Intervals},
+    large::Demand,
     permission::Permission,
 };
 use bytes::Bytes;
 use slab::Slab;
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     ops::Range,
+    sync::Arc,
 };
 use sternpost_storage::Event;
 
@@ -162,6 +165,8 @@ enum WatcherState {
     Synced(GroupSlot),
     CatchingUp,
     Stalled,
+    /// With its key in `Registry::postponed`.
+    Postponed(u64),
 }
 
 #[derive(Clone, Copy)]
@@ -182,6 +187,8 @@ pub struct Registry {
     by_revision: BTreeSet<(i64, WatcherKey)>,
     /// The watchers that are catching up, sorted by their tickets.
     by_ticket: BTreeSet<(u64, WatcherKey)>,
+    /// The postponed watchers, in the order in which they began to wait.
+    postponed: BTreeMap<u64, (WatcherKey, Arc<Demand>)>,
     tickets: u64,
     /// Whether the next turn goes to the watcher that is furthest behind.
     is_furthest_next: bool,
@@ -278,6 +285,19 @@ impl Registry {
     /// Marks a watcher as stalled.
     pub fn set_stalled(&mut self, key: WatcherKey) {
         self.leave(key);
+    }
+
+    /// Marks a watcher as postponed.
+    pub fn set_postponed(&mut self, key: WatcherKey, demand: Arc<Demand>) {
+        self.leave(key);
+        self.tickets += 1;
+        self.postponed.insert(self.tickets, (key, demand));
+        self.watchers[key as usize].state = WatcherState::Postponed(self.tickets);
+    }
+
+    /// The postponed watchers and their responses, beginning with the one that has waited longest.
+    pub fn postponed(&self) -> impl Iterator<Item = &(WatcherKey, Arc<Demand>)> {
+        self.postponed.values()
     }
 
     /// Records that a watcher has received everything before `next_revision`, and moves it to the
@@ -379,6 +399,7 @@ impl Registry {
         let watcher = &mut self.watchers[key as usize];
         match std::mem::replace(&mut watcher.state, WatcherState::Stalled) {
             WatcherState::Stalled => {}
+            WatcherState::Postponed(ticket) => drop(self.postponed.remove(&ticket)),
             WatcherState::CatchingUp => {
                 self.by_revision.remove(&(watcher.watch.next_revision, key));
                 self.by_ticket.remove(&(watcher.ticket, key));

@@ -5,8 +5,9 @@
 //! the history, and each revision would be read many times.
 
 use super::{Delivery, SessionKey, events::Memo};
+use crate::error::ApiError;
 use crate::watch::{
-    large::{Audience, Outcomes},
+    large::{Audience, Demand, Outcome, Outcomes},
     queue::Origin,
     registry::{Selector, Watch, WatcherKey},
     response::Notice,
@@ -16,6 +17,7 @@ use crate::watch::{
 use std::{
     collections::{HashMap, HashSet},
     ops::Range,
+    sync::Arc,
 };
 
 /// More watchers than this don't skip revisions, because they would no longer share their turns.
@@ -134,30 +136,52 @@ impl Delivery {
         (watch.selector.clone(), watch.form)
     }
 
-    /// Delivers a large revision to the watchers of these audiences, or cancels them.
+    /// Delivers a large revision to the watchers of these audiences, or postpones or cancels them.
     pub fn catch_up_large(&mut self, revision: i64, outcomes: &Outcomes) {
         for key in self.registry.catching_up_in(revision, revision) {
             let recipient = self.registry.recipient(key);
             match outcomes.get(&self.audience(key)) {
                 None => {}
-                Some(Ok(parts)) if parts.is_empty() => self.complete(key, revision),
-                Some(Ok(parts)) if self.has_space(recipient.session, Origin::History) => {
+                Some(Outcome::Ready(parts)) if parts.is_empty() => self.complete(key, revision),
+                Some(Outcome::Ready(parts))
+                    if self.has_space(recipient.session, Origin::History) =>
+                {
                     self.send(&[recipient], parts, Origin::History);
                     self.complete(key, revision);
                 }
-                Some(Ok(_)) => self.stall(key),
-                Some(Err(refusal)) => {
+                Some(Outcome::Ready(_)) => self.stall(key),
+                Some(Outcome::Postponed(demand)) => {
+                    self.registry.set_postponed(key, demand.clone())
+                }
+                Some(Outcome::TooLarge) => {
                     self.remove_watch(recipient.session, recipient.id);
                     let notice = Notice {
                         revision: revision - 1,
                         watch_id: recipient.id,
                         canceled: true,
-                        cancel_reason: refusal.text().into(),
+                        cancel_reason: ApiError::ResponseTooLarge.text().into(),
                         ..Notice::default()
                     };
                     self.notify(recipient.session, notice);
                 }
             }
+        }
+    }
+
+    /// The response that has waited longest for memory.
+    pub fn next_demand(&self) -> Option<&Arc<Demand>> {
+        self.registry.postponed().next().map(|(_, demand)| demand)
+    }
+
+    /// Lets the watchers that wait for this response catch up again.
+    pub fn resume_postponed(&mut self, demand: &Demand) {
+        let postponed = self.registry.postponed();
+        let due: Vec<_> = postponed
+            .filter(|(_, it)| it.revision == demand.revision && it.audience == demand.audience)
+            .map(|(key, _)| *key)
+            .collect();
+        for key in due {
+            self.registry.set_catching_up(key);
         }
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     error::ApiError,
     watch::{
-        large::{LargeResponses, LargeRevision, Outcomes},
+        large::{LargeResponses, LargeRevision, Outcome, Outcomes},
         read_thread::ReadThread,
         registry::{Form, Selector},
     },
@@ -73,7 +73,7 @@ async fn outcomes(world: &mut World, responses: &LargeResponses) -> (i64, Outcom
     for (audience, subs) in large.locate(world.delivery.audiences(from)).unwrap() {
         let outcome = match subs {
             Some(subs) => responses.get(&mut reader, &large, &audience, subs).await,
-            None => Ok(Ok(Vec::new())),
+            None => Ok(Outcome::Ready(Vec::new())),
         };
         outcomes.insert(audience, outcome.unwrap());
     }
@@ -151,7 +151,9 @@ async fn hubs_share_a_response_while_it_is_in_memory() {
     let mut buffers = Vec::new();
     for _ in 0..2 {
         let (_, outcomes) = outcomes(&mut world, &responses).await;
-        let parts = outcomes.into_values().next().unwrap().unwrap();
+        let Some(Outcome::Ready(parts)) = outcomes.into_values().next() else {
+            panic!("the response fits");
+        };
         buffers.push(parts[0].encoded.clone());
     }
     assert_eq!(buffers[0].as_ptr(), buffers[1].as_ptr());
