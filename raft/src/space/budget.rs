@@ -75,6 +75,7 @@ impl Budget {
         let disk = &self.disk;
         let wanted = disk.job_bytes + disk.leased_bytes + self.unflushed + disk.step_bytes;
         let limit = match is_working {
+            _ if disk.needs_reserve => 0,
             true => self.room_for_puts(),
             false => disk.free_bytes.saturating_sub(GAIN_BYTES_MIN),
         };

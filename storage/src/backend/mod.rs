@@ -291,6 +291,8 @@ pub struct DiskUse {
     pub leased_bytes: u64,
     /// Whether a compaction is running or due, or the files of a large write are being staged.
     pub is_compacting: bool,
+    /// Whether a large write needs the reserve, whatever `free_bytes` says.
+    pub needs_reserve: bool,
     /// Whether the files should be rewritten, however much space is free.
     pub needs_reclaim: bool,
 }

@@ -80,6 +80,9 @@ struct Database {
     defers_rewrites: AtomicBool,
     /// Whether a large write is being staged, which needs the space of the reserve.
     is_ingesting: AtomicBool,
+    /// Whether that write has met a limit that the free space doesn't show: a user's quota, or the
+    /// number of inodes.
+    has_hidden_limit: AtomicBool,
     /// The size of the steps in which files are rewritten.
     step_bytes: u64,
 }
@@ -150,6 +153,7 @@ impl Rocks {
             has_stopped_compacting: AtomicBool::new(false),
             defers_rewrites: AtomicBool::new(false),
             is_ingesting: AtomicBool::new(false),
+            has_hidden_limit: AtomicBool::new(false),
             step_bytes: layout.step_bytes,
         };
         database.measure_files();

@@ -6,6 +6,8 @@ use std::path::Path;
 
 /// The prefix of RocksDB's errors for ENOSPC.
 const NO_SPACE: &str = "IO error: No space left on device";
+/// The end of the text for EDQUOT, whose beginning and case depend on the C library.
+const NO_QUOTA: &str = "quota exceeded";
 /// The prefix of RocksDB's errors for ENOENT.
 const NO_FILE: &str = "IO error: No such file or directory";
 /// The prefix of RocksDB's errors for corrupt data.
@@ -20,6 +22,15 @@ const TABLE_PROPERTIES: &str = "properties unsorted";
 /// Converts a RocksDB error to a `Fault`.
 pub(super) fn fault(error: rocksdb::Error) -> Fault {
     classify(error.into_string())
+}
+
+/// Treats a user's exhausted quota as a full disk. That suits only files outside of the database,
+/// because RocksDB can't resume after this error.
+pub(super) fn quota_as_full_disk(fault: Fault) -> Fault {
+    match fault {
+        Fault::Backend(text) if text.to_lowercase().contains(NO_QUOTA) => Fault::DiskFull(text),
+        other => other,
+    }
 }
 
 fn classify(mut text: String) -> Fault {

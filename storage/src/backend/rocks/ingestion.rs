@@ -2,10 +2,17 @@
 //!
 //! The rows go to table files in the store's directory. RocksDB then adds the files of all families
 //! to the database with one change of its manifest.
+//!
+//! A file's writer can't continue after an error, and its rows are lost. So while space is short, each
+//! batch gets files of its own, and can be repeated. If space ends without warning, the member exits
+//! once, and leaves the file [`SHORTAGE`], which tells the replay that space is short.
 
 use super::Rocks;
 use crate::{
-    backend::{Backend as _, StagedWrite, WriteBatch, batch::Operation, rocks_options},
+    backend::{
+        Backend as _, StagedWrite, WriteBatch, batch::Operation, rocks_fault::quota_as_full_disk,
+        rocks_options,
+    },
     error::Fault,
     schema::Family,
     volume::Reserve,
@@ -19,9 +26,11 @@ use std::{
 
 /// The extension of a file that is not part of the database yet.
 const STAGED: &str = "staged";
-/// With less free space than this, each batch gets files of its own. A writer can't continue after an
-/// error, so only then can a batch be repeated once the disk has been full.
-const ROOMY_BYTES: u64 = 512 << 20;
+/// The name of an empty file that exists from a failed write until the next successful one.
+const SHORTAGE: &str = "SHORTAGE";
+/// Space is short if less than this would remain after a batch. It exceeds what a flush and a
+/// compaction take meanwhile.
+const ROOMY_BYTES: u64 = 64 << 20;
 
 /// A writer borrows its options.
 static OPTIONS: LazyLock<[Options; Family::ALL.len()]> =
@@ -43,7 +52,10 @@ struct Tables {
 
 impl Ingestion {
     pub(super) fn new(rocks: Rocks) -> Self {
-        rocks.database.is_ingesting.store(true, Ordering::Relaxed);
+        let database = &rocks.database;
+        database.is_ingesting.store(true, Ordering::Relaxed);
+        let has_failed = database.db.path().join(SHORTAGE).exists();
+        (database.has_hidden_limit).store(has_failed, Ordering::Relaxed);
         let families = Default::default();
         Self { rocks, families }
     }
@@ -62,45 +74,97 @@ impl Ingestion {
         self.families.iter_mut().try_for_each(Tables::finish)
     }
 
-    /// Writes a batch to new files, with the space of the reserve. An error leaves none of them.
-    fn add_separately(&mut self, batch: &WriteBatch) -> Result<(), Fault> {
+    fn add_within(&mut self, batch: &WriteBatch, free_bytes: u64) -> Result<(), Fault> {
         let database = self.rocks.database.clone();
-        if database.free_bytes() < 2 * batch.bytes() as u64 + database.step_bytes {
-            Reserve::of(database.db.path()).release(Reserve::START_BYTES);
+        let has_hidden_limit = database.has_hidden_limit.load(Ordering::Relaxed);
+        let batch_bytes = 2 * batch.bytes() as u64;
+        if !has_hidden_limit && free_bytes >= batch_bytes + ROOMY_BYTES {
+            return self.add_with_room(batch);
         }
+        self.finish_files().map_err(|error| self.lose(error))?;
+        if has_hidden_limit || free_bytes < batch_bytes + database.step_bytes {
+            self.release_reserve();
+        }
+        if has_hidden_limit {
+            // Before the files take the space, because a flush can't wait for a user's quota.
+            self.rocks.flush().map_err(|fault| self.note(fault))?;
+        }
+        let separately = |this: &mut Self| this.append(batch).and_then(|()| this.finish_files());
+        match self.in_new_files(separately) {
+            // The attempt has released the reserve.
+            Err(Fault::DiskFull(_)) => self.in_new_files(separately),
+            result => result,
+        }
+    }
+
+    /// Continues the open files, and leaves them open.
+    fn add_with_room(&mut self, batch: &WriteBatch) -> Result<(), Fault> {
+        if self.families.iter().any(|it| it.open.is_some()) {
+            return self.append(batch).map_err(|error| self.lose(error));
+        }
+        match self.in_new_files(|this| this.append(batch)) {
+            Err(Fault::DiskFull(_)) => {
+                (self.rocks.database.has_hidden_limit).store(true, Ordering::Relaxed);
+                self.add(batch)
+            }
+            result => result,
+        }
+    }
+
+    /// Runs `write`, which must begin without an open file. An error leaves none of its files, and
+    /// releases the reserve.
+    fn in_new_files(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<(), rocksdb::Error>,
+    ) -> Result<(), Fault> {
         let counts = self.families.each_ref().map(|it| it.paths.len());
-        let written = self.append(batch).and_then(|()| self.finish_files());
-        written.map_err(|error| {
+        write(self).map_err(|error| {
             for (tables, count) in self.families.iter_mut().zip(counts) {
                 tables.open = None;
                 for path in tables.paths.drain(count..) {
                     let _ = fs::remove_file(path);
                 }
             }
-            database.fault(error)
+            self.release_reserve();
+            quota_as_full_disk(self.rocks.database.fault(error))
         })
+    }
+
+    fn release_reserve(&self) {
+        Reserve::of(self.rocks.database.db.path()).release(Reserve::START_BYTES);
+    }
+
+    /// Never [`Fault::DiskFull`], because the rows that the open files already had are lost.
+    fn lose(&self, error: rocksdb::Error) -> Fault {
+        self.note(Fault::Backend(error.into_string()))
+    }
+
+    /// Prepares the replay if the member exits because of this fault.
+    fn note(&self, fault: Fault) -> Fault {
+        if !matches!(fault, Fault::DiskFull(_)) {
+            let store = self.rocks.database.db.path();
+            // First, because the new file needs an inode and perhaps a block.
+            delete_staged_files(store);
+            self.release_reserve();
+            let _ = fs::File::create(store.join(SHORTAGE));
+        }
+        fault
     }
 }
 
 impl StagedWrite for Ingestion {
     fn add(&mut self, batch: &WriteBatch) -> Result<(), Fault> {
-        if self.rocks.database.free_bytes() >= ROOMY_BYTES {
-            return self.append(batch).map_err(write_fault);
-        }
-        self.finish_files().map_err(write_fault)?;
-        match self.add_separately(batch) {
-            // The housekeeper may have been refilling the reserve.
-            Err(Fault::DiskFull(_)) => self.add_separately(batch),
-            result => result,
-        }
+        self.add_within(batch, self.rocks.database.free_bytes())
     }
 
     fn commit(&mut self) -> Result<(), Fault> {
-        self.finish_files().map_err(write_fault)?;
+        self.finish_files().map_err(|error| self.lose(error))?;
         // The files are durable at once, and must not overtake the earlier writes in the memtables.
-        self.rocks.flush()?;
+        self.rocks.flush().map_err(|fault| self.note(fault))?;
         let database = &self.rocks.database;
-        database.ingest(self.families.each_ref().map(|it| &it.paths[..]))?;
+        let paths = self.families.each_ref().map(|it| &it.paths[..]);
+        database.ingest(paths).map_err(|fault| self.note(fault))?;
+        let _ = fs::remove_file(database.db.path().join(SHORTAGE));
         // The housekeeper learns of new files through its next flush.
         let bytes = self.families.iter().map(|it| it.finished_bytes).sum();
         database.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -114,6 +178,7 @@ impl Drop for Ingestion {
         let database = &self.rocks.database;
         delete_staged_files(database.db.path());
         database.is_ingesting.store(false, Ordering::Relaxed);
+        database.has_hidden_limit.store(false, Ordering::Relaxed);
     }
 }
 
@@ -166,11 +231,6 @@ impl Tables {
         }
         Ok(())
     }
-}
-
-/// Never [`Fault::DiskFull`], because the rows that the file already had are lost.
-fn write_fault(error: rocksdb::Error) -> Fault {
-    Fault::Backend(error.into_string())
 }
 
 /// Deletes the files of a write that was not committed. After an error, the next start tries again.

@@ -67,6 +67,7 @@ impl Database {
             is_compacting: self.is_ingesting.load(Ordering::Relaxed)
                 || self.sum(&Family::ALL, properties::COMPACTION_PENDING)? > 0
                 || self.property(Family::Log, properties::NUM_RUNNING_COMPACTIONS)? > 0,
+            needs_reserve: self.has_hidden_limit.load(Ordering::Relaxed),
             needs_reclaim: garbage_bytes >= GARBAGE_BYTES_MIN.max(blobs / 2)
                 || self.has_many_blob_files()?
                 || compression::is_converting(self.db.path()),
