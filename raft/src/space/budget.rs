@@ -118,4 +118,11 @@ mod tests {
         assert!(filled.fits(Growth::Deletion(MIB), 0) && !filled.fits(Growth::Put(1), 0));
         assert_eq!(filled.reserve(true), Reserve::START_BYTES);
     }
+
+    #[test]
+    fn the_reserve_is_not_refilled_while_a_large_write_needs_it() {
+        let mut budget = with_free(1000);
+        budget.disk.needs_reserve = true;
+        assert_eq!(budget.reserve(true), Reserve::START_BYTES);
+    }
 }

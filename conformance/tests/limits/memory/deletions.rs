@@ -5,6 +5,7 @@ use bytes::Bytes;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
+use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::rss_peak_mib;
 use sternpost_conformance::{size, wait};
@@ -144,6 +145,34 @@ async fn a_large_deletion_is_replayed_after_a_kill() {
     );
     assert_eq!(outcome, size((keys, false), (0, true)));
     assert_within_limit(&target, "watched", began);
+}
+
+/// A user's quota doesn't show in the free space of the volume.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_replay_of_a_large_deletion_waits_for_a_disk_quota() {
+    let (faults, limit) = (Faults::new(), Duration::from_secs(60));
+    let mut target = plan().environment(faults.environment()).start();
+    let client = target.client().await;
+    fill(&client, "k", 40_000, (KEYS_PER_TXN, 10), 0).await;
+    faults.arm(Fault::Write(libc::EDQUOT), ".staged");
+    tokio::spawn(delete_prefix(client, "k"));
+    let is_blocked = |target: &Target| target.log_text().contains("writes are blocked");
+    wait::until("the deletion meets the quota", limit, || {
+        (target.has_ended() || is_blocked(&target)).then_some(())
+    });
+    target.kill();
+
+    // More writes than fail before a member first waits.
+    let hits = faults.hits() + 12;
+    std::thread::scope(|scope| {
+        scope.spawn(|| target.restart());
+        wait::until("the replay tries again", limit, || {
+            (faults.hits() >= hits).then_some(())
+        });
+        faults.disarm();
+    });
+    until_empty(&target.client().await).await;
+    assert!(is_blocked(&target), "{}", target.log_tail());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use crate::{
     member::NodeObserver,
     watch::{
         hub::{HubOptions, Hubs},
+        response::Response,
         session::End,
         stream::{Ended, WatchStream},
     },
@@ -493,6 +494,59 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
 async fn prolonged_leader_absence_is_signalled() {
     let server = TestServer::without_quorum();
     server.leaderless().await;
+    server.stop().await;
+}
+
+/// The pool holds only one of the two responses with previous values.
+#[tokio::test]
+async fn a_response_that_waits_for_a_slow_client_delays_no_other_watch() {
+    let mut server = TestServer::start().await;
+    let value = "v".repeat(100_000);
+    for number in 0..60 {
+        server.put(&format!("k{number}"), &value).await.unwrap();
+    }
+    let delete = pb::DeleteRangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        prev_kv: false,
+    };
+    let deleted = server.kv.delete_range(delete).await.unwrap().into_inner();
+    server.put("other", "").await.unwrap();
+    let pool = crate::memory::MemoryPool::new(10 << 20);
+    let hub_options = HubOptions {
+        fragment_bytes: 1 << 20,
+        election_timeout: TIMEOUT,
+    };
+    let node = server.member.node.clone();
+    let hubs = Hubs::new(node, Metrics::default(), hub_options, &pool);
+    let start_revision = deleted.header.unwrap().revision;
+    let first_events = async |from: &'static str, end: &'static str| {
+        let request_union = Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            range_end: end.into(),
+            start_revision,
+            prev_kv: true,
+            ..key(from)
+        }));
+        let requests = stream::iter([Ok::<_, Infallible>(pb::WatchRequest { request_union })]);
+        let mut stream = WatchStream::open(hubs.current(), Actor::System, requests, false, TIMEOUT);
+        loop {
+            let batch = timeout(TIMEOUT, stream.next()).await.unwrap();
+            let mut batch = batch.unwrap().unwrap();
+            if let Some(events @ Response::Events(_)) = batch.responses.pop() {
+                return events;
+            }
+        }
+    };
+
+    let unread = first_events("k", "l").await;
+    let (waited, ()) = tokio::join!(first_events("k", "m"), async {
+        timeout(TIMEOUT, pool.until_short()).await.unwrap();
+        assert!(first_events("other", "").await.encoded_bytes() < 1000);
+        assert!(pool.is_short());
+        drop(unread);
+    });
+    assert!(waited.encoded_bytes() > 6_000_000);
+    drop((waited, hubs));
     server.stop().await;
 }
 

@@ -174,3 +174,32 @@ async fn only_a_watch_whose_response_can_never_fit_is_cancelled() {
     assert_eq!(cancelled.cancel_reason, ApiError::ResponseTooLarge.text());
     assert_eq!((served.watch_id, served.events.len()), (1, 1000));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_outlasts_a_shortage_of_any_length() {
+    let (mut world, stream) = world(10 << 20, 60, 100_000);
+    let form = Form {
+        prev_kv: true,
+        ..Form::default()
+    };
+    let closed = world.delivery.open(false, Default::default());
+    watch(&mut world, closed, ("k", "l"), form);
+    watch(&mut world, stream, ("k", "l"), form);
+    delete_all(&mut world);
+    world.lag();
+    world.other_requests.set(9 << 20);
+    serve(&mut world).await;
+    world.close(closed);
+
+    let responses = LargeResponses::new(world.memory.clone(), FRAGMENT_BYTES);
+    let demand = world.delivery.next_demand().unwrap().clone();
+    let outcome = responses.get_postponed(&demand, || panic!("there is no memory"));
+    assert!(outcome.await.is_none());
+    world.delivery.resume_postponed(&demand);
+    assert!(world.delivery.next_demand().is_none());
+    assert_eq!(received(&mut world, stream), []);
+
+    world.other_requests.set(0);
+    serve(&mut world).await;
+    assert_eq!(received(&mut world, stream)[0].events.len(), 60);
+}

@@ -241,3 +241,54 @@ pub(super) fn delete_staged_files(store: &Path) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::options;
+
+    fn row(number: u8) -> WriteBatch {
+        let mut batch = WriteBatch::default();
+        batch.put(Family::Cur, &[number], b"");
+        batch
+    }
+
+    /// Stages three batches, and returns the number of their files.
+    fn files(rocks: &Rocks, free_bytes: u64) -> usize {
+        let mut ingestion = Ingestion::new(rocks.clone());
+        for number in 0..3 {
+            ingestion.add_within(&row(number), free_bytes).unwrap();
+        }
+        ingestion.commit().unwrap();
+        ingestion.families[Family::Cur as usize].paths.len()
+    }
+
+    #[test]
+    fn batches_share_a_file_while_space_allows() {
+        let directory = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(&options(directory.path())).unwrap();
+        assert_eq!((files(&rocks, 100 << 20), files(&rocks, 50 << 20)), (1, 3));
+    }
+
+    #[test]
+    fn only_the_write_after_a_loss_distrusts_the_free_space() {
+        let directory = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(&options(directory.path())).unwrap();
+        let reserve = Reserve::of(directory.path());
+        reserve.resize(4 << 20).unwrap();
+        let mut ingestion = Ingestion::new(rocks.clone());
+        ingestion.add_within(&row(0), 1 << 30).unwrap();
+        // The file of the next family can't be created.
+        let obstacle = format!("{}-0.{STAGED}", Family::Meta.name());
+        fs::create_dir(directory.path().join(obstacle)).unwrap();
+        let mut batch = row(1);
+        batch.put(Family::Meta, b"key", b"");
+        let lost = ingestion.add_within(&batch, 1 << 30);
+        assert!(matches!(lost, Err(Fault::Backend(_))), "{lost:?}");
+        assert!(reserve.bytes() <= Reserve::START_BYTES);
+        drop((ingestion, rocks));
+
+        let rocks = Rocks::open(&options(directory.path())).unwrap();
+        assert_eq!((files(&rocks, 1 << 30), files(&rocks, 1 << 30)), (3, 1));
+    }
+}
