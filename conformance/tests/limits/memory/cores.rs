@@ -8,7 +8,9 @@ use std::process::Command;
 use sternpost_conformance::skip;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::usage::rss_peak_mib;
+use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
+use tonic::Streaming;
 
 const CORES: usize = 32;
 const SOURCE: &str = "
@@ -51,6 +53,15 @@ fn rpc_threads(pid: u32) -> usize {
     names.filter(|name| name.starts_with("rpc-")).count()
 }
 
+/// The size of the previous values in the next response. As an async closure, this makes rustc 1.95
+/// panic in incremental builds.
+async fn previous_bytes(mut stream: Streaming<pb::WatchResponse>) -> usize {
+    let response = stream.message().await.expect("the watch goes on");
+    let events = response.expect("the stream is open").events;
+    let values = events.iter().flat_map(|it| &it.prev_kv);
+    values.map(|it| it.value.len()).sum()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_on_many_threads_share_the_previous_values_of_a_deletion() {
     let cores = ManyCores::build();
@@ -67,12 +78,8 @@ async fn watchers_on_many_threads_share_the_previous_values_of_a_deletion() {
         streams.push(watch_prefix(&target.client().await, "k", 0, true).await);
     }
     delete_prefix(client, "k").await.expect("it is served");
-    let received = streams.into_iter().map(async |mut stream| {
-        let events = stream.message().await.unwrap().unwrap().events;
-        let values = events.iter().flat_map(|it| &it.prev_kv);
-        assert_eq!(values.map(|it| it.value.len()).sum::<usize>(), 15_000_000);
-    });
-    join_all(received).await;
+    let received = join_all(streams.into_iter().map(previous_bytes)).await;
+    assert_eq!(received, [15_000_000; 24]);
     let peak = rss_peak_mib(target.pid());
     println!("{peak:.0} MiB");
     assert!(peak < 256.0, "{peak:.0} MiB");
