@@ -44,7 +44,7 @@ help:
 	@echo 'make workflows    lint the GitHub workflows'
 	@echo 'make check        check format, lints and docs, and run unit and golden tests'
 	@echo 'make fix          format the code and apply automatic fixes of lints'
-	@echo 'make conformance  run the release test, as root, in two hours; continues where it stopped (PARTS=weather, BINARY=FILE, SCALE=4)'
+	@echo 'make conformance  run the release test, as root; continues where it stopped (PARTS=weather, BINARY=FILE, SCALE=4)'
 	@echo 'make browser      test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)'
 	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/50 for another part)'
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
