@@ -22,6 +22,7 @@ use h2::server::{Builder, Connection, Handshake};
 use std::{
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 use sternpost_executor::Spawner;
 use stream::respond;
@@ -36,6 +37,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
 /// How many streams a client may open and reset before `poll_serve` has accepted them, which it does
 /// after each time slice of reading. The limit is high, because clients cancel many calls at once.
 const RESETS_MAX: usize = 4096;
+/// How many of its own resets h2 remembers. The default is twice the limit on streams, which is no
+/// limit with etcd's default, and the memory pool doesn't count them.
+const REMEMBERED_RESETS_MAX: usize = 50;
+/// How long h2 remembers a reset, in order to ignore the frames that have crossed it.
+const REMEMBERED_FOR: Duration = Duration::from_secs(1);
 /// A response body is not polled further while h2 holds this much of its data.
 const SEND_BUFFER_BYTES: usize = 400 << 10;
 
@@ -65,6 +71,8 @@ pub(super) fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADERS_MAX_BYTES)
         .max_pending_accept_reset_streams(RESETS_MAX)
+        .max_concurrent_reset_streams(REMEMBERED_RESETS_MAX)
+        .reset_stream_duration(REMEMBERED_FOR)
         // These two add up over the lifetime of a connection. `backpressure` and `incoming` bound
         // the same floods.
         .max_local_error_reset_streams(None)
