@@ -13,14 +13,15 @@ use crate::{
     peer::{caller::Caller, dial::Dial},
     types::Timing,
 };
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use futures_util::{TryFutureExt as _, TryStreamExt as _};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use sternpost_proto::internal::{Beat, duties_client::DutiesClient};
 use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval, sleep},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// The time between two beats.
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,10 +60,10 @@ impl Watcher {
         let mut request = Request::new(ReceiverStream::new(queued));
         self.caller.write(request.metadata_mut());
         let service = tower::service_fn(move |it| connection.clone().send(it));
-        let mut receipts = DutiesClient::new(service)
-            .receipts(request)
-            .await?
-            .into_inner();
+        let mut client = DutiesClient::new(service);
+        // The call's own headers can be lost too, so waiting for them counts as silence.
+        let opened = client.receipts(request).map_ok(Response::into_inner);
+        let mut receipts = pin!(opened.try_flatten_stream());
         // Silence is counted in ticks, so that a freeze of this member isn't blamed on the other.
         let mut ticks = interval(BEAT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -70,7 +71,7 @@ impl Watcher {
         while silence <= self.timing.member_lost() {
             let receipt = tokio::select! {
                 biased;
-                receipt = receipts.message() => receipt,
+                receipt = receipts.try_next() => receipt,
                 _ = ticks.tick() => {
                     silence += BEAT_INTERVAL;
                     sent += u64::from(beats.try_send(Beat { number: sent }).is_ok());

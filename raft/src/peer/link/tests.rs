@@ -81,6 +81,10 @@ impl Dial for Hosts {
             let (hosts, is_identified) = (hosts.clone(), is_identified.clone());
             async move {
                 if request.uri().path().ends_with("/Receipts") {
+                    // Without a first receipt, the headers of the response are lost too.
+                    if hosts.receipts.lock().is_some_and(|it| it(0).is_none()) {
+                        std::future::pending::<()>().await;
+                    }
                     let receipts =
                         |it: tonic::Request<_>| std::future::ready(hosts.receipts(it.into_inner()));
                     let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
@@ -181,8 +185,9 @@ async fn calls_to_a_vanished_host_end_and_the_member_is_reached_where_it_calls_f
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_is_closed_only_if_its_receipts_stop_or_have_a_gap() {
-    let table: [(Option<Numbering>, Option<u64>); 4] = [
+    let table: [(Option<Numbering>, Option<u64>); 5] = [
         (None, None),
+        (Some(|_| None), Some(5)),
         (Some(Some), None),
         (Some(|beat| (beat < 3).then_some(beat)), Some(8)),
         (Some(|beat| (beat != 3).then_some(beat)), Some(4)),
