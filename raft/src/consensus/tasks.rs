@@ -69,7 +69,7 @@ impl Tasks {
         ));
         tasks.spawn(self.election_timer().run(self.stop.clone()));
         tasks.spawn(self.abdication().run());
-        tasks.spawn(write_inline(self.context.log.clone(), self.stop.clone()));
+        tasks.spawn(serve_log(self.context.log.clone(), self.stop.clone()));
         tasks.spawn(self.changer(inboxes.changes).run());
         tasks.spawn(
             self.leadership_tracker(inboxes.raft_status, inboxes.leadership)
@@ -211,11 +211,13 @@ impl Tasks {
     }
 }
 
-/// Writes small appends to the log on the raft thread.
-async fn write_inline(log: LogStore, mut stop: watch::Receiver<bool>) {
+/// Writes small appends to the log on the raft thread, and syncs the committed hint of an idle log.
+async fn serve_log(log: LogStore, mut stop: watch::Receiver<bool>) {
     tokio::select! {
         () = stopped(&mut stop) => {}
         () = log.write_inline() => {}
+        // The log's writer reports its own failure.
+        _ = log.sync_waiting_hints() => {}
     }
 }
 

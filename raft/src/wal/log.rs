@@ -94,6 +94,7 @@ impl Wal {
                 is_low_on_space: false,
                 limit: Limit::NONE,
                 vote: marks.vote,
+                committed: marks.committed,
                 failed: None,
                 closing: false,
             }),
@@ -256,6 +257,11 @@ impl Wal {
     pub fn sync_committed(&self) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let committed = self.shared.inner.lock().tail.marks.committed;
         self.push_durably(Op::Committed(committed))
+    }
+
+    /// The last committed hint known to be durable.
+    pub fn durable_committed(&self) -> Option<LogId> {
+        self.shared.inner.lock().committed
     }
 
     fn push_durably(&self, op: Op) -> io::Result<oneshot::Receiver<io::Result<()>>> {

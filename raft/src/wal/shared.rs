@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     status::WriteTracker,
-    types::{Identity, Vote},
+    types::{Identity, LogId, Vote},
 };
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{io, sync::Arc};
@@ -54,6 +54,8 @@ pub(super) struct Inner {
     pub(super) limit: Limit,
     /// The last vote known to be durable.
     pub(super) vote: Option<Vote>,
+    /// The last committed hint known to be durable.
+    pub(super) committed: Option<LogId>,
     /// The error that stopped the log. Nothing is accepted any more.
     pub(super) failed: Option<Arc<str>>,
     pub(super) closing: bool,

@@ -8,7 +8,7 @@
 //! - The log never has a hole.
 //!
 //! The committed hint (the last entry known to be committed) is written together with the next
-//! records. After an error, nothing is acknowledged.
+//! records, or on its own within two seconds. After an error, nothing is acknowledged.
 
 use super::{
     durable::Durable,
@@ -48,6 +48,9 @@ pub const SEGMENT_BYTES: u64 = 8 << 20;
 /// The maximum size of a read for replication or apply, unless a single entry is larger. This much
 /// fits into one message to a peer.
 const LIMITED_BYTES_MAX: usize = 1 << 20;
+
+/// How long a committed hint waits for another record before it is synced on its own.
+const HINT_WAIT: Duration = Duration::from_secs(1);
 
 /// How often, and how many times, held entries check for room in the log.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -345,6 +348,21 @@ impl LogStore {
     pub(crate) async fn sync_committed(&self) -> io::Result<()> {
         let stopped = |_| io::Error::other("the log is closed");
         self.wal.sync_committed()?.await.map_err(stopped)?
+    }
+
+    /// Makes each committed hint durable that no later record has taken to the disk. Runs until the
+    /// log is closed.
+    ///
+    /// Otherwise a crash would lose the hint for an idle cluster's last write, however old that is.
+    /// The guard then couldn't keep a reverted majority from replacing the write.
+    pub(crate) async fn sync_waiting_hints(&self) -> io::Result<()> {
+        loop {
+            let committed = self.wal.marks().committed;
+            tokio::time::sleep(HINT_WAIT).await;
+            if self.wal.durable_committed() < committed {
+                self.sync_committed().await?;
+            }
+        }
     }
 
     /// Writes the queued records and stops the writer thread. The log accepts nothing afterwards.

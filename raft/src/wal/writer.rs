@@ -354,6 +354,7 @@ impl Writer {
         self.sync()?;
         let mut inner = self.shared.inner.lock();
         inner.tail.synced(last);
+        inner.committed = inner.index.marks.committed;
         self.observer
             .entries_durable(inner.tail.durable_end(), self.batch_started);
         self.shared.publish(&inner);

@@ -8,7 +8,10 @@ use crate::{
     chance::Chance,
     clients::command,
     host,
-    invariants::{Checked, merging::Merging},
+    invariants::{
+        Checked,
+        merging::{MARKED_WITHIN, Merging},
+    },
     member::{Member, Members, node_of},
     net::Net,
     plan::{Plan, Wire},
@@ -52,6 +55,8 @@ struct Histories {
     /// The members that must neither stop nor hang.
     survivors: BTreeSet<u64>,
     merging: Merging,
+    /// No client writes before this time.
+    idle_until: u64,
 }
 
 /// Runs a seed. The outcome has one answer if the history has split.
@@ -72,6 +77,7 @@ pub fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         starts: BTreeMap::new(),
         survivors: BTreeSet::new(),
         merging: Merging::default(),
+        idle_until: 0,
         chance,
         plan,
     };
@@ -99,6 +105,10 @@ impl Histories {
             self.restart_leader()?;
         }
         self.expect_writes(&self.all())?;
+        if self.chance.permille(500) {
+            self.idle_until = self.now + MARKED_WITHIN + SECOND;
+            self.run_for(self.idle_until - self.now)?;
+        }
         let delay_max = self.chance.pick(&[2000, 50_000, 400_000, 3 * SECOND]);
         let calm = self.plan.wire.clone();
         self.net.heal(Wire {
@@ -268,10 +278,11 @@ impl Histories {
         if let Some(node) = member.opened()? {
             self.net.host(id, runtime.clone(), node.endpoint().clone());
         }
-        self.merging.observe(member)?;
+        self.merging.observe(member, self.now)?;
         // Each history gets puts of its own. The ID of a put is its time and its member.
         if let Some(node) = member.node().cloned()
             && self.now.is_multiple_of(PUT_EVERY)
+            && self.now > self.idle_until
             && node.leadership().borrow().leads
         {
             let put = command(self.now + id, "key", "value");

@@ -1,14 +1,20 @@
 //! No two histories merge: an entry follows the same entries on every member that applies it. And
 //! unless it is reverted, a member never replaces an entry that it has applied. The exception is a
-//! crash before the entry is marked as committed in the log, because that mark isn't synced.
+//! crash just after the entry, before the log's mark that it is committed has reached the disk.
 
 use super::{Checked, committed::content};
-use crate::member::{Member, entries};
+use crate::{
+    member::{Member, entries},
+    script::SECOND,
+};
 use std::{
     collections::BTreeMap,
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 use sternpost_raft::types::{Entry, EntryPayload};
+
+/// The time in which the mark of a committed entry becomes durable.
+pub const MARKED_WITHIN: u64 = 3 * SECOND;
 
 #[derive(Default)]
 pub struct Merging {
@@ -20,8 +26,10 @@ pub struct Merging {
 
 #[derive(Default)]
 struct Applied {
-    /// The hash of the log up to each applied entry.
-    hashes: Vec<u64>,
+    /// The hash of the log up to each applied entry, and the time when the entry was first applied.
+    hashes: Vec<(u64, u64)>,
+    /// When the member was last observed.
+    seen: u64,
     /// The start of the member that was last observed, and the number of entries read since.
     read: (u64, u64),
     newest_put: u64,
@@ -29,7 +37,7 @@ struct Applied {
 
 impl Merging {
     /// Checks the entries that a member has applied since the last call.
-    pub fn observe(&mut self, member: &Member) -> Checked {
+    pub fn observe(&mut self, member: &Member, now: u64) -> Checked {
         let Some((process, node)) = member.process.as_ref().zip(member.node()) else {
             return Ok(());
         };
@@ -38,8 +46,11 @@ impl Merging {
         let from = if is_read { known.read.1 } else { 0 };
         let end = node.reads().view().applied().map_or(0, |it| it.index + 1);
         if !is_read {
-            known.hashes.truncate(end as usize);
+            let is_marked = |(_, at): &&(u64, u64)| at + MARKED_WITHIN <= known.seen;
+            let marked = known.hashes.iter().take_while(is_marked).count();
+            known.hashes.truncate(marked.max(end as usize));
         }
+        known.seen = now;
         known.read = (member.incarnation, end);
         for entry in entries(process.log.log(), from..end) {
             let (id, index) = (member.id, entry.log_id.index);
@@ -77,14 +88,14 @@ impl Applied {
     /// Returns the hash of the log up to the entry, unless that was another one before.
     fn add(&mut self, entry: &Entry) -> Option<u64> {
         let (index, mut hasher) = (entry.log_id.index as usize, DefaultHasher::new());
-        let before = self.hashes[..index].last();
+        let before = self.hashes[..index].last().map(|(hash, _)| hash);
         (before, entry.log_id.leader_id.term, content(entry)).hash(&mut hasher);
         if index == self.hashes.len() {
-            self.hashes.push(hasher.finish());
+            self.hashes.push((hasher.finish(), self.seen));
         }
         if let EntryPayload::Normal(data) = &entry.payload {
             self.newest_put = data.command().unwrap().header.as_ref().unwrap().id;
         }
-        Some(hasher.finish()).filter(|hash| *hash == self.hashes[index])
+        Some(hasher.finish()).filter(|hash| *hash == self.hashes[index].0)
     }
 }
