@@ -24,28 +24,38 @@ const CONTENT: Content = Content {
     bytes: 1200,
     seed: 1,
 };
+/// The transactions of [`Work::JointLists`], and their values.
+const JOINT_WRITES: usize = 2000;
+const JOINT_CONTENT: Content = Content {
+    bytes: 600,
+    ..CONTENT
+};
 const CONTENDERS: usize = 200;
 const CPU_GOAL: f64 = 0.6;
 
 #[derive(Clone, Copy)]
 enum Work {
     Gets,
-    /// Lists at this many different old revisions.
-    OldLists(usize),
+    /// Lists at one old revision.
+    OldList,
+    /// Lists at many old revisions.
+    OldLists,
     QuietWatch,
     Hash,
     Compact,
     Mutex,
+    /// Lists at old revisions of keys that each transaction writes together.
+    JointLists,
 }
 
-const WORKS: [(Work, &str); 7] = [
+const WORKS: [(Work, &str); 8] = [
     (
         Work::Gets,
         "Transactions that get 100 keys with 2,000 versions each",
     ),
-    (Work::OldLists(1), "Lists of these keys at one old revision"),
+    (Work::OldList, "Lists of these keys at one old revision"),
     (
-        Work::OldLists(1000),
+        Work::OldLists,
         "Lists of these keys at random old revisions",
     ),
     (
@@ -55,6 +65,10 @@ const WORKS: [(Work, &str); 7] = [
     (Work::Hash, "HashKV"),
     (Work::Compact, "Compaction"),
     (Work::Mutex, "200 clients contend for a mutex"),
+    (
+        Work::JointLists,
+        "Lists at random old revisions of 100 keys that transactions write together",
+    ),
 ];
 
 /// Measures the servers in turn.
@@ -83,6 +97,10 @@ async fn measure(kind: Kind, versions: u64) -> Vec<Cost> {
     Cost::of(&target, fill).await;
     let mut costs = Vec::new();
     for (work, what) in WORKS {
+        if matches!(work, Work::JointLists) {
+            let write = |nth| write_together(&client, nth);
+            Cost::of(&target, load::each(JOINT_WRITES, 4, write)).await;
+        }
         let cost = Cost::of(&target, run(&client, work, versions.cast_signed())).await;
         println!("hot-keys {}: {what}: {cost:.2?}", kind.name());
         costs.push(cost);
@@ -94,6 +112,30 @@ fn key(nth: usize) -> String {
     format!("/registry/leases/kube-node-lease/node-{:03}", nth % KEYS)
 }
 
+async fn write_together(client: &Client, nth: usize) {
+    let put = |key: usize| {
+        let value = JOINT_CONTENT.value((nth * KEYS + key) as u64);
+        Request::RequestPut(put(format!("/joint/{key:03}"), value))
+    };
+    let puts = pb::TxnRequest {
+        success: operations((0..KEYS).map(put)),
+        ..Default::default()
+    };
+    client.kv.clone().txn(puts).await.expect("it writes");
+}
+
+/// Lists a prefix at this many different revisions, from `first` on.
+async fn list_at_old(client: &Client, prefix: &'static str, first: i64, revisions: usize) {
+    let old_list = async |nth: usize| {
+        let request = pb::RangeRequest {
+            revision: first + (nth * 7919 % revisions) as i64,
+            ..list(prefix)
+        };
+        assert_eq!(range(client, request).await.kvs.len(), KEYS);
+    };
+    load::each(3000, 4, old_list).await;
+}
+
 async fn run(client: &Client, work: Work, versions: i64) {
     let gets = async |_| {
         let gets = pb::TxnRequest {
@@ -101,14 +143,6 @@ async fn run(client: &Client, work: Work, versions: i64) {
             ..Default::default()
         };
         client.kv.clone().txn(gets).await.expect("it is answered");
-    };
-    let old_list = async |nth: usize| {
-        let revision = versions / 2 + nth as i64 * 7919 % (versions / 2);
-        let request = pb::RangeRequest {
-            revision,
-            ..list("/registry/leases/")
-        };
-        assert_eq!(range(client, request).await.kvs.len(), KEYS);
     };
     let watch = async |_| {
         let quiet = pb::RangeRequest {
@@ -127,7 +161,16 @@ async fn run(client: &Client, work: Work, versions: i64) {
     };
     match work {
         Work::Gets => load::each(2000, 4, gets).await,
-        Work::OldLists(revisions) => load::each(3000, 4, |nth| old_list(nth % revisions)).await,
+        Work::OldList => list_at_old(client, "/registry/leases/", versions / 2, 1).await,
+        Work::OldLists => {
+            let half = versions / 2;
+            list_at_old(client, "/registry/leases/", half, half as usize).await;
+        }
+        Work::JointLists => {
+            let header = range(client, get("/quiet")).await.header;
+            let first = header.expect("it has a header").revision - JOINT_WRITES as i64 + 1;
+            list_at_old(client, "/joint/", first, JOINT_WRITES / 2).await;
+        }
         Work::QuietWatch => load::each(4, 1, watch).await,
         Work::Hash => load::each(4, 1, hash).await,
         Work::Compact => {

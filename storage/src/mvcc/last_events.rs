@@ -12,7 +12,10 @@ use crate::{
     ids::Revision,
     schema::rows::{Header, LogChange},
 };
-use std::{collections::BTreeMap, ops::ControlFlow};
+use std::{
+    collections::BTreeMap,
+    ops::{ControlFlow, RangeInclusive},
+};
 
 /// A scan is considered after this many seeks, and whenever their number has doubled.
 const SEEKS_MIN: usize = 16;
@@ -24,14 +27,16 @@ const EVENT_BYTES_MAX: usize = 2 << 10;
 /// A smaller event counts as this size, so that the limit on bytes is also one on rows.
 const EVENT_BYTES_MIN: usize = EVENT_BYTES_MAX / 2;
 
-/// The header and the value of each key.
-type Versions = BTreeMap<Vec<u8>, (Header, Vec<u8>)>;
+/// The header and the value of each key; `None` if its last event is no put.
+type Versions = BTreeMap<Vec<u8>, Option<(Header, Vec<u8>)>>;
 
 /// The versions at a revision that its last events have written.
 pub(super) struct LastEvents {
     revision: i64,
     /// For each seek, the age of its version in revisions. `None` if a scan for it would be slow.
-    ages: Vec<Option<i64>>,
+    ages: Vec<Option<usize>>,
+    /// The most events that a revision is known to have.
+    width: usize,
     /// The number of seeks after which the next scan is considered.
     seeks_due: usize,
     versions: Versions,
@@ -42,6 +47,7 @@ impl LastEvents {
         Self {
             revision,
             ages: Vec::new(),
+            width: 1,
             seeks_due: SEEKS_MIN,
             versions: Versions::new(),
         }
@@ -50,10 +56,10 @@ impl LastEvents {
     /// Records that it took a seek to find the version that was written at `modified`.
     pub(super) fn note_seek(&mut self, modified: Revision, value_bytes: usize) {
         if self.ages.len() < SEEKS_MAX {
-            // With several changes in each revision, the age says little about the number of events.
-            let is_cheap = modified.sub == 0 && value_bytes < EVENT_BYTES_MAX;
+            let age = (self.revision - modified.main) as usize;
             self.ages
-                .push(is_cheap.then_some(self.revision - modified.main));
+                .push((value_bytes < EVENT_BYTES_MAX).then_some(age));
+            self.width = self.width.max(modified.sub as usize + 1);
         }
     }
 
@@ -66,39 +72,59 @@ impl LastEvents {
         if self.ages.len() == self.seeks_due {
             let events = self.seeks_due * EVENTS_PER_SEEK;
             self.seeks_due *= 2;
-            if self.has_found_most_within(events)
-                && let Some(versions) = scan(read, self.revision, events)?
-            {
-                self.versions = versions;
+            if self.has_found_most_within(events) {
+                self.scan(read, events)?;
             }
         }
-        let found = self.versions.get_key_value(key);
-        Ok(found.map(|(key, (header, value))| Version {
-            key,
-            header: *header,
-            value,
-        }))
+        let Some((key, Some((header, value)))) = self.versions.get_key_value(key) else {
+            return Ok(None);
+        };
+        let header = *header;
+        Ok(Some(Version { key, header, value }))
     }
 
     /// Whether a scan of this many events would have spared three quarters of the seeks.
     fn has_found_most_within(&self, events: usize) -> bool {
         let ages = self.ages.iter().flatten();
-        4 * ages.filter(|&&age| age < events as i64).count() >= 3 * self.ages.len()
+        4 * ages.filter(|&&age| age < events / self.width).count() >= 3 * self.ages.len()
+    }
+
+    /// Reads the last revisions that have about `events` events together. A scan only runs forward,
+    /// so it goes back in pieces, and each piece shows how many revisions the next one may have.
+    fn scan(&mut self, read: &dyn Read, events: usize) -> Result<(), Fault> {
+        let (mut last, mut revisions, mut events_left) = (self.revision, 1, events);
+        self.versions.clear();
+        while last > 0 && revisions > 0 {
+            let first = (last - revisions as i64).max(0) + 1;
+            let Some((mut older, found)) = read_piece(read, first..=last, events_left)? else {
+                break;
+            };
+            older.append(&mut self.versions);
+            self.versions = older;
+            events_left = events_left.saturating_sub(found.max(revisions));
+            (last, revisions) = (first - 1, events_left / self.width.max(found / revisions));
+        }
+        Ok(())
     }
 }
 
-/// Returns the live versions at `revision` that the last `count` revisions have written. Returns
-/// `None` if their events are too large or too many.
-fn scan(read: &dyn Read, revision: i64, count: usize) -> Result<Option<Versions>, Fault> {
-    let from = Revision::new((revision - count as i64).max(0) + 1, 0);
-    let (mut versions, mut bytes) = (Versions::new(), 0);
-    let bytes_max = count * EVENT_BYTES_MAX;
-    history::walk(read, from, revision, &mut |modified, row| {
+/// Returns the last versions that these revisions have written, and the number of their events.
+/// Returns `None` if reading them costs far more than `events` small events.
+fn read_piece(
+    read: &dyn Read,
+    revisions: RangeInclusive<i64>,
+    events: usize,
+) -> Result<Option<(Versions, usize)>, Fault> {
+    let (from, to) = (Revision::new(*revisions.start(), 0), *revisions.end());
+    let (mut versions, mut found, mut bytes) = (Versions::new(), 0, 0);
+    let bytes_max = events * EVENT_BYTES_MAX;
+    history::walk(read, from, to, &mut |modified, row| {
+        found += 1;
         bytes += history::size(&row).max(EVENT_BYTES_MIN);
         if bytes > bytes_max {
             return Ok(ControlFlow::Break(()));
         }
-        match row.change {
+        let version = match row.change {
             LogChange::Put {
                 create_revision,
                 version,
@@ -111,13 +137,14 @@ fn scan(read: &dyn Read, revision: i64, count: usize) -> Result<Option<Versions>
                     version,
                     lease,
                 };
-                versions.insert(row.key.to_vec(), (header, value.to_vec()))
+                Some((header, value.to_vec()))
             }
-            LogChange::Delete | LogChange::Bump => versions.remove(row.key),
+            LogChange::Delete | LogChange::Bump => None,
         };
+        versions.insert(row.key.to_vec(), version);
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok((bytes <= bytes_max).then_some(versions))
+    Ok((bytes <= bytes_max).then_some((versions, found)))
 }
 
 #[cfg(test)]

@@ -68,6 +68,31 @@ fn keys_that_are_written_in_turn_take_one_scan() {
 }
 
 #[test]
+fn keys_that_are_written_in_transactions_take_a_scan_too() {
+    for width in [2, 5, 20, 50, 100] {
+        let mut store = Store::memory();
+        for first in (0..3 * KEYS).step_by(width) {
+            let value = store.index.to_string();
+            let puts = (first..first + width).map(|number| put_op(&key(number % KEYS), &value));
+            store.txn(success(puts.collect())).unwrap();
+        }
+        let revision = age(&mut store, ROUNDS);
+        let (lookups, rows) = list(&store, revision, Values::Load);
+        assert_eq!(lookups, 16, "{width} keys in each transaction");
+        assert!(rows <= 128, "{rows} events, {width} in each transaction");
+    }
+}
+
+#[test]
+fn a_deletion_hides_the_version_in_an_older_piece() {
+    let mut store = Store::memory();
+    round(&mut store);
+    store.delete(&key(60), &key(63));
+    let revision = age(&mut store, ROUNDS);
+    assert_eq!(list(&store, revision, Values::Load).0, 16);
+}
+
+#[test]
 fn older_versions_are_scanned_for_after_more_seeks() {
     let mut store = Store::memory();
     age(&mut store, 2);
@@ -107,7 +132,7 @@ fn a_scan_that_reaches_its_limit_is_discarded() {
         store.txn(success(puts)).unwrap();
         store.put(&key(99), "newer");
         let revision = age(&mut store, ROUNDS);
-        assert_eq!(list(&store, revision, Values::Load).0, 100);
+        assert_eq!(list(&store, revision, Values::Load).0, 99);
     }
 }
 
@@ -131,11 +156,6 @@ fn the_history_is_not_scanned_if_that_would_not_pay() {
     let large = |store: &mut Store| {
         (0..KEYS).for_each(|number| _ = store.put(&key(number), &"v".repeat(2048)));
     };
-    let at_once = |store: &mut Store| {
-        let puts = (0..KEYS).map(|number| put_op(&key(number), ""));
-        store.txn(success(puts.collect())).unwrap();
-    };
     assert_eq!(scanned(&long_ago, ROUNDS, Values::Load), 0);
     assert_eq!(scanned(&large, ROUNDS, Values::Load), 0);
-    assert_eq!(scanned(&at_once, ROUNDS, Values::Load), 0);
 }
