@@ -43,6 +43,7 @@ impl Site {
             "--sternpost-backup-url=",
             "--sternpost-if-backups-exist=ignore",
             "--strict-reconfig-check=false",
+            "--unsafe-no-fsync=false",
             "--heartbeat-interval=100",
             "--election-timeout=1000",
         ];

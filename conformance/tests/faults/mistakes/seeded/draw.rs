@@ -35,8 +35,7 @@ pub enum Mistake {
         usage: Usage,
         owner_runs: bool,
     },
-    /// A voter starts on the wrong data at its listed address. A forced copy is not among the
-    /// choices, because there it removes the other members, as in etcd.
+    /// A voter starts on the wrong data at its listed address. Forcing it there can't be undone.
     InPlace { member: usize, data: WrongData },
 }
 
@@ -59,6 +58,10 @@ pub enum WrongData {
 pub enum Disaster {
     /// `place` selects a file of the store, and a byte in it.
     DamagedFile { member: usize, place: usize },
+    /// `place` selects a byte among the first records of the log's oldest file.
+    DamagedLog { member: usize, place: usize },
+    /// An older copy is forced at its listed address. As in etcd, that removes the other members.
+    ForcedInPlace { member: usize },
     /// The leader has a damaged file when another member needs a snapshot.
     DamagedLeader,
     /// All voters return to older copies while the standby is down.
@@ -66,17 +69,18 @@ pub enum Disaster {
 }
 
 impl Draw {
-    /// Three consecutive seeds have all kinds of membership.
+    /// Fifteen consecutive seeds combine each kind of membership with each disaster.
     pub fn of(seed: u64) -> Self {
         use Membership::{Automatic, Listed, WithStandby};
         let mut random = StdRng::seed_from_u64(seed);
         let membership = [Listed, WithStandby, Automatic][seed as usize % 3];
-        let disaster = match (seed + seed / 4) % 3 {
-            0 => Disaster::DamagedFile {
-                member: random.random_range(0..VOTERS),
-                place: random.random::<u32>() as usize,
-            },
+        let member = random.random_range(0..VOTERS);
+        let place = random.random::<u32>() as usize;
+        let disaster = match seed % 5 {
+            0 => Disaster::DamagedFile { member, place },
             1 if membership == WithStandby => Disaster::RevertedVoters,
+            3 => Disaster::DamagedLog { member, place },
+            4 => Disaster::ForcedInPlace { member },
             _ => Disaster::DamagedLeader,
         };
         Self {

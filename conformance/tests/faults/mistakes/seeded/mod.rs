@@ -7,8 +7,12 @@ mod site;
 use super::steps;
 use draw::{Disaster, Draw, Mistake, Usage, WrongData};
 use site::{STANDBY, Site, VOTERS};
+use std::fs;
 use sternpost_conformance::cluster::START_LIMIT;
 use sternpost_conformance::{seeds, wait};
+
+/// The load has written more than this before a disaster.
+const LOGGED_BYTES_MIN: usize = 4096;
 
 #[test]
 fn no_mistake_with_a_copy_stops_the_majority_or_loses_a_write() {
@@ -37,6 +41,8 @@ async fn run(draw: &Draw) {
     println!("{:?}", draw.disaster);
     let intact = match draw.disaster {
         Disaster::DamagedFile { member, place } => damage_file(&mut site, member, place).await,
+        Disaster::DamagedLog { member, place } => damage_log(&mut site, member, place).await,
+        Disaster::ForcedInPlace { member } => return force_in_place(&mut site, member).await,
         Disaster::DamagedLeader => damage_leader(&mut site).await,
         Disaster::RevertedVoters => revert_voters(&mut site).await,
     };
@@ -84,7 +90,7 @@ async fn start_on(site: &mut Site, member: usize, data: WrongData) {
     }
 }
 
-/// Returns a member with intact data, like the next two functions.
+/// Returns a member with intact data, like the next three functions.
 async fn damage_file(site: &mut Site, member: usize, place: usize) -> usize {
     site.cluster.stop(member);
     let files = [".sst", "MANIFEST"].map(|it| steps::store_files(&site.cluster, member, it));
@@ -92,6 +98,19 @@ async fn damage_file(site: &mut Site, member: usize, place: usize) -> usize {
     let file = &files[place % files.len()];
     let bytes = file.metadata().expect("it was just listed").len();
     steps::flip_bit(file, place / files.len() % bytes as usize);
+    site.spawn_and_wait(member);
+    site.assert_serving_without(Some(member)).await;
+    (member + 1) % VOTERS
+}
+
+async fn damage_log(site: &mut Site, member: usize, place: usize) -> usize {
+    site.cluster.kill(member);
+    let files = fs::read_dir(site.cluster.member(member).wal_dir()).expect("the log is ours");
+    let files = files.flatten().map(|it| it.path());
+    let oldest = files
+        .filter(|it| it.extension() == Some("log".as_ref()))
+        .min();
+    steps::flip_bit(&oldest.expect("a log has a file"), place % LOGGED_BYTES_MIN);
     site.spawn_and_wait(member);
     site.assert_serving_without(Some(member)).await;
     (member + 1) % VOTERS
@@ -132,4 +151,20 @@ async fn revert_voters(site: &mut Site) -> usize {
     let disk = site.take_data(STANDBY);
     site.assert_disk_has(STANDBY, &disk, reverted_writes).await;
     0
+}
+
+/// Afterwards, only the disks of the removed members have the writes since the copy.
+async fn force_in_place(site: &mut Site, member: usize) {
+    let copy = site.copy(member);
+    site.outdate_copies().await;
+    let acknowledged = site.stop_load().await;
+    let witness = (member + 1) % VOTERS;
+    steps::get(&site.cluster, witness, "any key").await;
+    site.take_data(member);
+    site.put_data(member, &copy);
+    site.spawn_forced(member);
+    site.cluster.wait_end(witness);
+    site.cluster.kill_all();
+    let disk = site.take_data(witness);
+    site.assert_disk_has(witness, &disk, acknowledged).await;
 }

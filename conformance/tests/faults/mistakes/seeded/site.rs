@@ -162,6 +162,13 @@ impl Site {
         });
     }
 
+    pub fn spawn_forced(&mut self, nth: usize) {
+        let mut variables = self.faults.environment();
+        variables.push(("ETCD_FORCE_NEW_CLUSTER".into(), "true".into()));
+        self.cluster.set_environment(nth, variables);
+        self.cluster.spawn(nth);
+    }
+
     /// Starts a copy on the spare host, with its member's settings apart from the addresses.
     pub fn start_elsewhere(&mut self, member: usize, copy: &Path, usage: Usage) -> Process {
         let name = self.cluster.member(member).name().to_owned();
@@ -212,6 +219,7 @@ impl Site {
 
     /// Opens a member's disk on the spare host, and reads it.
     pub async fn assert_disk_has(&mut self, member: usize, disk: &Path, keys: Vec<String>) {
+        self.join_flags.clear();
         let _process = self.start_elsewhere(member, disk, Usage::Forced);
         let client = Client::lazy(&self.spare_endpoint(), self.cluster.credentials());
         assert_has(client, keys).await;
