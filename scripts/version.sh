@@ -62,7 +62,7 @@ set_version() {
     fi
     sed -i "s/^version = .*/version = \"$1\"/" Cargo.toml
     sed -i "s/^version: .*/version: $1/; s/^appVersion: .*/appVersion: $(image_tag "$1")/" deploy/chart/Chart.yaml
-    cargo update --quiet --workspace
+    sed -i "/^name = \"sternpost-/{n;s/^version = .*/version = \"$1\"/}" Cargo.lock
 }
 
 case ${1:-full} in
