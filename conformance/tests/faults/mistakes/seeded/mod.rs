@@ -59,9 +59,25 @@ async fn use_copy_elsewhere(site: &mut Site, member: usize, usage: Usage, owner_
     site.assert_serving_without((!owner_runs).then_some(member))
         .await;
     drop(stranger);
-    if !owner_runs {
+    if owner_runs {
+        return;
+    }
+    site.cluster.spawn(member);
+    // The copy may have taken the member's place, as after a move. Then it has the newest data.
+    if usage == Usage::Started && !catches_up(site, member) {
+        site.take_data(member);
+        site.put_data(member, &copy);
         site.cluster.spawn(member);
     }
+}
+
+/// Waits until a member serves or has exited, and returns whether it serves.
+fn catches_up(site: &Site, member: usize) -> bool {
+    wait::until("the member exits or catches up", START_LIMIT, || {
+        let member = site.cluster.member(member);
+        let has_ended = member.has_ended();
+        (has_ended || member.is_healthy()).then_some(!has_ended)
+    })
 }
 
 /// Starts a member on the wrong data. Then gives it its own data back.
@@ -77,12 +93,7 @@ async fn start_on(site: &mut Site, member: usize, data: WrongData) {
     site.spawn_and_wait(member);
     site.assert_serving_without(Some(member)).await;
     // If no voter remembers what the member had acknowledged, it catches up.
-    let has_caught_up = data == WrongData::Older
-        && wait::until("the older copy exits or catches up", START_LIMIT, || {
-            let member = site.cluster.member(member);
-            let has_ended = member.has_ended();
-            (has_ended || member.is_healthy()).then_some(!has_ended)
-        });
+    let has_caught_up = data == WrongData::Older && catches_up(site, member);
     if !has_caught_up {
         site.take_data(member);
         site.put_data(member, &own);
