@@ -4,7 +4,7 @@ use super::{
     files::Files,
     marks::{Marks, Op},
     record,
-    segment::{self, Segment},
+    segment::{self, Place, Segment},
 };
 use crate::types::{Entry, LogId};
 use std::{collections::VecDeque, io, sync::Arc};
@@ -54,7 +54,7 @@ impl Index {
     }
 
     /// Adds a record that has been written or read back.
-    pub fn apply(&mut self, op: &Op, place: (u64, u64, u32, u32)) -> io::Result<()> {
+    pub fn apply(&mut self, op: &Op, place: Place) -> io::Result<()> {
         self.marks.apply(op)?;
         self.end = place.1 + u64::from(place.2);
         match op {

@@ -2,7 +2,7 @@
 
 use super::{
     files::{File, Files},
-    marks::Marks,
+    marks::{Marks, Op},
     record::{self, HEAD_LEN, MARK_LEN, Mark, Window, kind},
 };
 use crate::types::{Identity, LogId, codec, log_id};
@@ -59,6 +59,9 @@ pub fn noted_purge(name: &str) -> Option<LogId> {
     (id.index < u64::MAX && purge_note(&id) == name).then_some(id)
 }
 
+/// A record's segment, offset and length, and the running checksum before it.
+pub type Place = (u64, u64, u32, u32);
+
 /// The part of a segment that readers need.
 pub struct Segment {
     /// Its number in the log.
@@ -104,6 +107,29 @@ impl Active {
     /// Whether nothing has been written since the header.
     pub fn is_fresh(&self) -> bool {
         self.offset == self.begin
+    }
+
+    /// How many of the first records fit. Each pair has a change and the length of its record. A
+    /// fresh segment grows to fit a record that is longer than a segment.
+    pub fn fitting(&self, ops: &[(Op, u32)]) -> usize {
+        let mut bytes = MARK_LEN as u64;
+        let fitting = ops.iter().take_while(|(_, length)| {
+            bytes += u64::from(*length);
+            bytes <= self.remaining()
+        });
+        fitting.count().max(usize::from(self.is_fresh()))
+    }
+
+    /// Like [`Self::write`], for as many of the records as fit. Returns their places.
+    pub fn write_fitting(&mut self, bytes: &mut [u8], ops: &[(Op, u32)]) -> io::Result<Vec<Place>> {
+        let ops = &ops[..self.fitting(ops)];
+        let length: usize = ops.iter().map(|(_, length)| *length as usize).sum();
+        let (sequence, mut places) = (self.segment.sequence, Vec::with_capacity(ops.len()));
+        self.write(&mut bytes[..MARK_LEN + length], |offset, length, crc| {
+            places.push((sequence, offset, length, crc));
+        })?;
+        assert_eq!(places.len(), ops.len(), "each change has one record");
+        Ok(places)
     }
 
     /// Writes a mark and records. The first `MARK_LEN` bytes of `bytes` are reserved for the mark.
@@ -175,6 +201,15 @@ impl Active {
         Ok(())
     }
 
+    /// Makes a new segment part of the log. The file is renamed only after its header and the records
+    /// so far are durable.
+    pub fn name_durably(&mut self, files: &dyn Files) -> io::Result<()> {
+        self.segment.file.sync()?;
+        self.synced_to = self.offset;
+        files.rename(SPARE, &name(self.segment.sequence))?;
+        files.sync_dir()
+    }
+
     /// Writes the seal, which records that the next segment exists, so that recovery notices if
     /// that segment is missing. The seal is only a hint: it is not synced, and the log can be
     /// opened without it.
@@ -202,9 +237,15 @@ pub struct SegmentStart {
     pub marks: Marks,
 }
 
-/// Durably turns the spare file into the next segment. The file is renamed only after its header is
-/// durable.
+/// Durably turns the spare file into the next segment.
 pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> io::Result<Active> {
+    let mut active = write_header(spare, place)?;
+    active.name_durably(files)?;
+    Ok(active)
+}
+
+/// Starts a segment in the spare file. It is no part of the log before [`Active::name_durably`].
+pub fn write_header(spare: Arc<dyn File>, place: &SegmentStart) -> io::Result<Active> {
     let bytes = spare.len()?;
     let header = SegmentHeader {
         format: FORMAT,
@@ -229,9 +270,6 @@ pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> i
     });
     let (crc, _) = record::seal(&mut buffer[MAGIC.len()..], 0);
     spare.write_all_at(&buffer, 0)?;
-    spare.sync()?;
-    files.rename(SPARE, &name(place.sequence))?;
-    files.sync_dir()?;
     let segment = Segment {
         sequence: place.sequence,
         file: spare,

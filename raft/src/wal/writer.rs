@@ -32,6 +32,9 @@ use sternpost_storage::failpoint;
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// A disk counts as fast again with a quick write that comes this long after the last slow one.
 const SLOW_FOR: Duration = Duration::from_secs(1);
+/// Up to this fraction of a segment stays unused, so that a batch isn't split.
+const UNUSED_SHARE_MAX: u64 = 8;
+
 /// Why the writer stops writing.
 pub(super) enum Halt {
     /// A fatal error, with the message to log before the process exits.
@@ -282,63 +285,63 @@ impl Writer {
         // already in the file.
         let (mut done, mut start) = (0, 0);
         while done < batch.ops.len() {
-            let mut free_bytes = self.active.remaining().saturating_sub(MARK_LEN as u64);
-            let mut end = start + MARK_LEN;
-            let mut count = 0;
-            for (_, length) in &batch.ops[done..] {
-                // A record that is longer than a segment is written to a new segment, which grows
-                // to fit it.
-                let alone = count == 0 && self.active.is_fresh();
-                if u64::from(*length) > free_bytes && !alone {
-                    break;
-                }
-                free_bytes = free_bytes.saturating_sub(u64::from(*length));
-                end += *length as usize;
-                count += 1;
-            }
-            if count == 0 {
+            let switches = self.should_switch(&batch.ops[done..]);
+            if switches {
                 // The switch may have to wait for disk space. A purge can free that space only if
                 // the entries that are already written can be committed and applied.
                 self.sync_upto(batch.last - (batch.ops.len() - done) as u64)?;
                 batch.finish_first(done, Ok(()));
-                self.switch()?;
-                continue;
             }
-            let ops = &batch.ops[done..done + count];
-            done += count;
+            let (bytes, ops) = (&mut batch.bytes[start..], &batch.ops[done..]);
+            let write = |active: &mut Active| active.write_fitting(bytes, ops);
+            let places = match switches {
+                true => self.switch(write)?,
+                false => self.write_to_active(write)?,
+            };
+            done += places.len();
+            start += places.iter().map(|it| it.2 as usize).sum::<usize>();
+            let mut inner = self.shared.inner.lock();
+            for ((op, _), place) in ops.iter().zip(places) {
+                let applied = inner.index.apply(op, place);
+                applied.expect("the callers' view has accepted the same change");
+            }
             let last = batch.last - (batch.ops.len() - done) as u64;
-            self.write_piece(&mut batch.bytes[start..end], ops, last)?;
-            start = end - MARK_LEN;
+            inner.tail.written(last);
         }
         Ok(())
     }
 
-    fn write_piece(&mut self, bytes: &mut [u8], ops: &[(Op, u32)], last: u64) -> Result<(), Halt> {
-        let mut positions = Vec::with_capacity(ops.len());
-        let sequence = self.active.segment.sequence;
+    /// Whether these records begin in the next segment. If that one is ready, a little space in the
+    /// active one is left unused, because writing to both would take another sync.
+    fn should_switch(&self, ops: &[(Op, u32)]) -> bool {
+        let is_nearly_full = self.active.remaining() < self.shared.segment_bytes / UNUSED_SHARE_MAX;
+        match self.active.fitting(ops) {
+            0 => true,
+            count => count < ops.len() && is_nearly_full && self.spare.is_some(),
+        }
+    }
+
+    /// Repeats a write while the disk is full.
+    fn write_to_active<T>(
+        &mut self,
+        mut write: impl FnMut(&mut Active) -> io::Result<T>,
+    ) -> Result<T, Halt> {
         loop {
-            positions.clear();
-            let written = self.active.write(bytes, |offset, length, crc| {
-                positions.push((sequence, offset, length, crc));
-            });
-            match written {
-                Ok(()) => break,
+            match write(&mut self.active) {
+                Ok(written) => return Ok(written),
                 Err(error) if is_full(&error) => self.wait_for_space(&error)?,
-                Err(error) => return Err(self.fatal("write", sequence, &error)),
+                Err(error) => {
+                    return Err(self.fatal("write", self.active.segment.sequence, &error));
+                }
             }
         }
-        assert_eq!(positions.len(), ops.len(), "each change has one record");
-        let mut inner = self.shared.inner.lock();
-        for ((op, _), position) in ops.iter().zip(positions) {
-            let applied = inner.index.apply(op, position);
-            applied.expect("the callers' view has accepted the same change");
-        }
-        inner.tail.written(last);
-        Ok(())
     }
 
     /// Makes all previous writes durable.
     pub(super) fn sync(&mut self) -> Result<(), Halt> {
+        if self.active.synced_to == self.active.offset {
+            return Ok(());
+        }
         let start = Instant::now();
         let sequence = self.active.segment.sequence;
         self.active
@@ -361,8 +364,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Switches to the next segment. The active one must be durable.
-    pub(super) fn switch(&mut self) -> Result<(), Halt> {
+    /// Switches to the next segment. The active one must be durable. The records of `write` become
+    /// durable with the new segment's header.
+    pub(super) fn switch<T>(
+        &mut self,
+        mut write: impl FnMut(&mut Active) -> io::Result<T>,
+    ) -> Result<T, Halt> {
         let Active {
             synced_to, offset, ..
         } = self.active;
@@ -371,7 +378,7 @@ impl Writer {
             "a segment is durable before the next begins"
         );
         failpoint!("walBeforeRotate");
-        let next = loop {
+        let (next, written) = loop {
             if self.spare.is_none()
                 && let Err(error) = self.check_share().and_then(|()| self.make_spare())
             {
@@ -387,8 +394,14 @@ impl Writer {
                 opens: self.active.opens,
                 marks: self.shared.inner.lock().index.marks,
             };
-            match segment::begin(&*self.shared.files, spare, &place) {
-                Ok(next) => break next,
+            let begun = segment::write_header(spare, &place).and_then(|mut next| {
+                let (written, start) = (write(&mut next)?, Instant::now());
+                next.name_durably(&*self.shared.files)?;
+                self.observer.log_synced(start.elapsed());
+                Ok((next, written))
+            });
+            match begun {
+                Ok(begun) => break begun,
                 Err(error) if is_full(&error) => self.wait_for_space(&error)?,
                 Err(error) => return Err(self.fatal("begin", place.sequence, &error)),
             }
@@ -402,7 +415,7 @@ impl Writer {
             tracing::warn!(%error, "raft log: can't seal the previous segment");
         }
         self.active = next;
-        Ok(())
+        Ok(written)
     }
 
     pub(super) fn fatal(&self, what: &str, sequence: u64, error: &io::Error) -> Halt {

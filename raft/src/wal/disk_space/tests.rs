@@ -37,7 +37,7 @@ fn with_four_segments() -> TestLog {
     for _ in 0..3 {
         log.append(1, 10);
         assert!(log.wal.turn());
-        assert!(log.writer().switch().is_ok());
+        assert!(log.writer().switch(|_| Ok(())).is_ok());
     }
     log
 }
@@ -55,7 +55,7 @@ fn a_segment_is_recycled_only_if_it_has_no_reader() {
         let reader = EntryRun::of_entry(&log.writer().shared.inner.lock().index, 0);
         let reader = has_reader.then_some(reader.unwrap());
         purge(&log, 0);
-        assert!(log.writer().switch().is_ok());
+        assert!(log.writer().switch(|_| Ok(())).is_ok());
         log.append(1, 500);
         assert!(log.wal.turn());
         let is_recycled = Arc::ptr_eq(&file, &log.writer().active.segment.file);
@@ -140,9 +140,9 @@ fn in_a_recycled_segment() -> TestLog {
         log.append(1, 100);
         assert!(log.wal.turn());
     }
-    assert!(log.writer().switch().is_ok());
+    assert!(log.writer().switch(|_| Ok(())).is_ok());
     purge(&log, log.wal.marks().end() - 1);
-    assert!(log.writer().switch().is_ok());
+    assert!(log.writer().switch(|_| Ok(())).is_ok());
     assert!(Arc::ptr_eq(&file, &log.writer().active.segment.file));
     log.append(1, 400);
     assert!(log.wal.turn());

@@ -60,6 +60,21 @@ fn appends_and_votes_are_acknowledged_while_the_rest_of_their_batch_waits_for_sp
 }
 
 #[test]
+fn a_batch_that_begins_a_segment_shares_one_sync_with_its_header() {
+    for (remaining, syncs) in [(0, 1), (SEGMENT_BYTES / 10, 1), (SEGMENT_BYTES / 6, 2)] {
+        let log = TestLog::new();
+        log.append_leaving(remaining);
+        assert!(log.wal.turn() && log.disk.has_spare());
+        log.disk.state().syncs = 0;
+        log.append(8, 100);
+        assert!(log.wal.turn());
+        assert_eq!(log.disk.state().syncs, syncs, "{remaining} bytes remain");
+        assert_eq!(log.wal.durable().index(), Some(8));
+        assert_eq!(log.reopen().wal.marks().last, Some(log_id(1, 8)));
+    }
+}
+
+#[test]
 fn a_write_is_retried_if_the_disk_or_a_quota_is_full() {
     for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {
         for (log, operation) in logs_before_each_kind_of_write() {
