@@ -66,7 +66,9 @@ const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=10000";
 /// much free space, and smaller steps mean more files.
 const STEPS_PER_VOLUME: u64 = 32;
 const STEP_BYTES_MIN: u64 = 4 << 20;
-const STEP_BYTES_MAX: u64 = 16 << 20;
+/// RocksDB moves a file to the next level without rewriting it only if the file is no larger than a
+/// compaction, which is two thirds of a step. A flush of the history can have 16 MiB.
+const STEP_BYTES_MAX: u64 = 24 << 20;
 /// The files of the two highest levels take this fraction of a step, and those of each further level
 /// are twice as large. Tombstones then cause short rewrites, yet a large store has few files.
 const FILES_PER_STEP: u64 = 8;

@@ -89,6 +89,29 @@ fn row(family: Family, number: u32, value: Option<&[u8]>) -> WriteBatch {
     batch
 }
 
+#[test]
+fn whole_flushes_of_the_history_are_moved_down_without_a_rewrite() {
+    let directory = TempDir::new().unwrap();
+    let rocks = Rocks::open(&StorageOptions::at(directory.path())).unwrap();
+    let (mut number, mut flushed) = (0, BTreeSet::new());
+    let tables = || rocks.database.db.live_files().unwrap();
+    for _ in 0..3 {
+        for _ in 0..14_000 {
+            number += 1;
+            let value = noise(1 << 10, number.into());
+            rocks
+                .write(&row(Family::Log, number, Some(&value)))
+                .unwrap();
+        }
+        rocks.flush().unwrap();
+        let waited = rocks.database.db.wait_for_compact(&Default::default());
+        waited.unwrap();
+        flushed.extend(tables().into_iter().map(|it| it.name));
+    }
+    assert!(tables().iter().any(|it| it.level > 0));
+    assert_eq!(flushed.len(), 3);
+}
+
 /// Returns a database and the name of a damaged file in it. The family `log` has 100 rows, and a
 /// block in the middle of these rows is damaged.
 fn with_a_damaged_block() -> (Manual, String) {
