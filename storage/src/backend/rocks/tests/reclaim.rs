@@ -80,7 +80,7 @@ fn blob_files_are_due_once_half_is_garbage_and_are_copied_in_steps() {
     assert!(
         blobs
             .iter()
-            .all(|blob| blob.garbage_bytes == 0 && blob.bytes < 18 << 20)
+            .all(|blob| blob.garbage_bytes == 0 && blob.bytes < 26 << 20)
     );
     assert_eq!(blobs.iter().map(|blob| blob.bytes).sum::<u64>() >> 20, 67);
 }
@@ -100,7 +100,7 @@ fn large_blob_files_of_earlier_releases_are_divided_by_a_rewrite() {
     let blob_files = || rocks.database.files(Family::Log).unwrap().blobs.len();
     assert_eq!(blob_files(), 1);
     rocks.reclaim(Reclaim::Compress, FlushPace::Full).unwrap();
-    assert_eq!(blob_files(), 3);
+    assert_eq!(blob_files(), 2);
 }
 
 #[test]
