@@ -365,8 +365,9 @@ impl Writer {
     }
 
     /// Switches to the next segment. The active one must be durable. The records of `write` become
-    /// durable with the new segment's header.
-    pub(super) fn switch<T>(
+    /// durable with the new segment's header. If they get no space, the result is empty and the switch
+    /// is made without them, because only then can a purge free the previous segment.
+    pub(super) fn switch<T: Default>(
         &mut self,
         mut write: impl FnMut(&mut Active) -> io::Result<T>,
     ) -> Result<T, Halt> {
@@ -395,7 +396,11 @@ impl Writer {
                 marks: self.shared.inner.lock().index.marks,
             };
             let begun = segment::write_header(spare, &place).and_then(|mut next| {
-                let (written, start) = (write(&mut next)?, Instant::now());
+                let written = match write(&mut next) {
+                    Err(error) if is_full(&error) => T::default(),
+                    written => written?,
+                };
+                let start = Instant::now();
                 next.name_durably(&*self.shared.files)?;
                 self.observer.log_synced(start.elapsed());
                 Ok((next, written))

@@ -31,6 +31,8 @@ pub struct DiskState {
     pub free_bytes: Option<u64>,
     /// The next write fails with this error.
     pub write_error: Option<io::ErrorKind>,
+    /// Larger writes find the disk full.
+    pub write_bytes_max: Option<usize>,
     /// The minimum duration of a sync.
     pub sync_latency: Duration,
     /// The size of each file that the log has tried to create.
@@ -124,7 +126,11 @@ impl File for DiskFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        match self.state.lock().write_error.take() {
+        let mut state = self.state.lock();
+        if state.write_bytes_max.is_some_and(|max| bytes.len() > max) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        match state.write_error.take() {
             Some(kind) => Err(kind.into()),
             None => self.file.write_all_at(bytes, offset),
         }

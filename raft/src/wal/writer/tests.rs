@@ -75,6 +75,20 @@ fn a_batch_that_begins_a_segment_shares_one_sync_with_its_header() {
 }
 
 #[test]
+fn a_segment_begins_even_if_its_first_records_get_no_space() {
+    let log = TestLog::new();
+    log.append_leaving(0);
+    assert!(log.wal.turn());
+    log.disk.state().write_bytes_max = Some(500);
+    log.append(1, 1000);
+    // On a closing log, the writer gives up instead of waiting.
+    log.wal.close();
+    assert!(!log.wal.turn());
+    assert_eq!(log.writer().active.segment.sequence, 2);
+    assert_eq!(log.reopen().wal.marks().last, Some(log_id(1, 0)));
+}
+
+#[test]
 fn a_write_is_retried_if_the_disk_or_a_quota_is_full() {
     for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {
         for (log, operation) in logs_before_each_kind_of_write() {
