@@ -151,6 +151,7 @@ impl Services {
         self.spawn(async move { all.member.record_history().await });
         self.spawn(cluster::follow(self.prober.clone()));
         self.spawn(cluster::probe(self.prober.clone()));
+        self.spawn(cluster::look_for_original(member.clone(), link.clone()));
         self.spawn(cluster::introduce(
             member.clone(),
             link,

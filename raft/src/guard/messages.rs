@@ -173,6 +173,20 @@ impl Guard {
         Ok(!answer.history.as_ref().is_some_and(conflicts))
     }
 
+    /// The answer to `Members` from this member's own listed URL. Stops this process if another one
+    /// runs there as the same member. A forced copy may run on, because it has other peers.
+    pub fn answer_at_own_url(&self, answer: &pb::MembersResponse) {
+        let (own, view) = (self.parts.identity.member_id, self.parts.reads.view());
+        let is_peer = |id| id != own && view.members().iter().any(|(known, _)| known.0 == id);
+        let mut theirs = answer.members.iter().filter_map(|it| it.node.as_ref());
+        if answer.member_id == own
+            && answer.started_unix_nanos != self.started_unix_nanos
+            && theirs.any(|node| is_peer(node.id))
+        {
+            self.stop(Refusal::OriginalRuns(own));
+        }
+    }
+
     /// Stops this member if it lacks a term or an entry that another member says it has acknowledged.
     pub(crate) async fn has_kept(&self, acknowledged: Option<&pb::Acknowledged>) -> Checked {
         let Some(acknowledged) = acknowledged.map(Acknowledged::from_message) else {

@@ -38,7 +38,7 @@ use crate::{
     wal::LogStore,
 };
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::{sync::Arc, time::UNIX_EPOCH};
 use sternpost_proto::internal::History;
 use sternpost_storage::ReadHandle;
 use tokio::sync::watch;
@@ -63,6 +63,8 @@ pub struct Guard {
     /// The last leader that was refused for its history. `consensus::minority` finds out which side
     /// has the quorum.
     pub(crate) foreign_leader: watch::Sender<u64>,
+    /// Tells this process from others that have copies of its data.
+    pub(crate) started_unix_nanos: u64,
     /// The refusals of other histories that were logged.
     reported: Mutex<Vec<Refusal>>,
 }
@@ -82,6 +84,7 @@ impl Guard {
             permit: Arc::default(),
             acknowledged: Arc::default(),
             foreign_leader: watch::Sender::new(0),
+            started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64),
             reported: Mutex::default(),
         }
     }

@@ -36,8 +36,8 @@ pub(crate) enum Refusal {
     OtherHistory { caller: u64, own: u64 },
     #[error(
         "two members belong to clusters that were founded separately (timelines {theirs} and {own}), as when a \
-         majority starts on empty disks: stop all members, compare their data with `sternpost check DATA-DIR`, start \
-         the one to keep once with --force-new-cluster --sternpost-raise-revision, and add the others again"
+         majority starts on empty disks: stop all members, and run `sternpost check DATA-DIR...`, which prints the \
+         command that restores each history"
     )]
     OtherFounding { theirs: u64, own: u64 },
     #[error("the caller is founding a cluster, but this member has the data of one")]
@@ -65,8 +65,8 @@ pub(crate) enum Refusal {
     #[error(
         "the data directory {place} holds an older copy of the data of member {member:x}: it ends at {found}, but the \
          member has acknowledged {acknowledged}; remove the member (etcdctl member remove {member:x}), clear the \
-         directory and add the member again; without a quorum, stop all members and then start all of them, or start \
-         the one with the newest data once with --force-new-cluster"
+         directory and add the member again; without a quorum, stop all members and then start all of them, or pass \
+         all data directories and backups to `sternpost snapshot restore`"
     )]
     OlderCopy {
         place: String,
@@ -77,7 +77,7 @@ pub(crate) enum Refusal {
     #[error(
         "member {member:x} has already been bootstrapped: member {witness:x} has seen it before, but its raft log is \
          new. Restore its data, or remove the member (etcdctl member remove {member:x}) and add it again; without a \
-         quorum, start the member with the data once with --force-new-cluster"
+         quorum, pass all data directories and backups to `sternpost snapshot restore`"
     )]
     EmptyLog { member: u64, witness: u64 },
     #[error(
@@ -97,6 +97,11 @@ pub(crate) enum Refusal {
          discard these writes, remove this member (etcdctl member remove) and add it again"
     )]
     Minority,
+    #[error(
+        "another process runs as member {0:x} at its listed peer URL, so this one has a copy of its data: keep the copy \
+         stopped, or make it a cluster of its own with `sternpost snapshot restore`"
+    )]
+    OriginalRuns(u64),
     #[error(
         "this member was removed by a cluster that lacks some of its writes, so it keeps its data: compare the two \
          histories with `sternpost check DATA-DIR...`, and empty the volumes of the one to give up"

@@ -447,6 +447,8 @@ impl Endpoint {
             etcd_term: self.parts.guard.etcd_term(),
             history: Some(self.parts.guard.history()),
             is_mixed: self.parts.transport.is_mixed(),
+            member_id,
+            started_unix_nanos: self.parts.guard.started_unix_nanos,
         })
     }
 

@@ -4,6 +4,7 @@
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
 //!   `announce` tells them this member's address. `callback` reaches those that can't be dialled,
 //!   and `introduce` makes that work for a new member.
+//! - `original` stops this process if it runs on a copy of a running member's data.
 //! - `probe` checks periodically which members answer. `lag` times their delay.
 //! - `consistency` compares the members' data, by HashKV and by their `digests`. `takeover_check`
 //!   has it compare the data that came from etcd.
@@ -29,6 +30,7 @@ mod introduce;
 mod lag;
 mod leader;
 mod mixed;
+mod original;
 mod probe;
 mod promote;
 mod publish;
@@ -48,6 +50,7 @@ pub use follow::run as follow;
 pub use introduce::run as introduce;
 pub use leader::{CurrentLeader, LeaderLink};
 pub use mixed::run as mixed;
+pub use original::run as look_for_original;
 pub use probe::{Prober, run as probe};
 pub use promote::run as promote;
 pub use publish::{diverge, run as publish};

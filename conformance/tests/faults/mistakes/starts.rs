@@ -2,8 +2,8 @@
 
 use super::steps::{get, put, wait_logged};
 use std::fs;
-use sternpost_conformance::cluster::{Cluster, Plan};
-use sternpost_conformance::{command, target::Kind};
+use sternpost_conformance::cluster::{Addresses, Cluster, Plan, START_LIMIT};
+use sternpost_conformance::{binaries, command, process::Process, target::Kind, wait};
 
 /// Replaces the data directory of a stopped member by a restore of it, without `--wal-dir`.
 fn restore(cluster: &Cluster, nth: usize, flags: &[&str]) {
@@ -65,6 +65,45 @@ async fn empty_members_found_no_cluster_beside_a_restored_one_but_can_join_it() 
     cluster.join_by(1, listed);
     cluster.start(1);
     assert_eq!(get(&cluster, 1, "key").await.unwrap(), b"value");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_exits_when_its_original_starts_but_a_member_finds_itself() {
+    let addresses = Addresses::loopback();
+    let plan = Plan::new(Kind::Sternpost, 3).on(&addresses).without_fsync();
+    let mut cluster = plan.start();
+    cluster.kill_all();
+    let (dir, elsewhere) = (cluster.member(0).dir().to_owned(), addresses.host(3));
+    // Neither process has `--initial-advertise-peer-urls`, which only a first start needs.
+    let start = |data: &str, peer_url: &str, client_host: &str| {
+        let flags = [
+            format!("--data-dir={}", dir.join(data).display()),
+            format!("--listen-peer-urls={peer_url}"),
+            format!("--listen-client-urls=http://{client_host}:2379"),
+            format!("--advertise-client-urls=http://{client_host}:2379"),
+        ];
+        Process::start(
+            &binaries::sternpost(),
+            &flags,
+            &[],
+            &dir.join(format!("{data}.log")),
+        )
+    };
+    let [data, copy] = ["data", "copy"].map(|name| dir.join(name).display().to_string());
+    assert_eq!(command::run("cp".as_ref(), &["-a", &data, &copy]).code, 0);
+
+    let copy = start("copy", &format!("http://{elsewhere}:2380"), &elsewhere);
+    let original = start("data", &cluster.member(0).peer_url(), &addresses.host(0));
+    wait::until("the copy exits", START_LIMIT, || {
+        copy.has_ended().then_some(())
+    });
+    assert!(
+        copy.tail().contains("another process runs as member"),
+        "{}",
+        copy.tail()
+    );
+    cluster.spawn(1);
+    assert!(original.wait_ready(START_LIMIT), "{}", original.tail());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -104,7 +104,7 @@ pub(super) fn already_started(config: &Config, id: u64) -> anyhow::Error {
     anyhow!(
         "member {id:x} has already been bootstrapped: the cluster contains it, but its data directory {} is empty. \
          Restore the data, or remove the member (etcdctl member remove {id:x}) and add it again; without a quorum, \
-         start the member with the data once with --force-new-cluster",
+         pass all data directories and backups to `sternpost snapshot restore`",
         config.data_dir.display()
     )
 }
