@@ -93,6 +93,14 @@ impl Inventory {
     pub fn find(dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Self> {
         fs::read_dir(dir).map_err(|error| path_error(dir, &error))?;
         let member = layout::member(dir);
+        let has_own_store = |it: Self| it.has_store() || it.holding == Holding::Etcd;
+        if member.is_dir() && Self::of(dir, None).is_ok_and(has_own_store) {
+            bail!(
+                "{} has a member's data, and so may {}: move that directory out of it, and pass both",
+                dir.display(),
+                member.display()
+            );
+        }
         Self::of(if member.is_dir() { &member } else { dir }, wal_dir)
     }
 
@@ -161,7 +169,7 @@ pub fn check_vacant(dir: &Path) -> anyhow::Result<()> {
         let is_of_volume = name == LOST_AND_FOUND || name.as_encoded_bytes().starts_with(b".");
         if path.is_dir() && !is_of_volume && !own.contains(&path) {
             bail!(
-                "{} is not a data directory, but {} may contain one: name the directory that has `member`, pass backups as --backup-url, or leave it out",
+                "{} is not a data directory, but {} may contain one: name the directory that has `member`, name the backup location itself, or leave it out",
                 dir.display(),
                 path.display()
             );
@@ -227,6 +235,21 @@ fn readable_bytes(dir: &Path) -> anyhow::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// `mv member old` has this result if `old` exists.
+    #[test]
+    fn a_directory_that_was_moved_into_another_does_not_hide_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let make_store = |name| {
+            fs::create_dir_all(dir.path().join(name)).unwrap();
+            fs::write(dir.path().join(name).join("CURRENT"), "").unwrap();
+        };
+        make_store("member/state");
+        assert!(Inventory::find(dir.path(), None).unwrap().has_store());
+        make_store("state");
+        let refused = Inventory::find(dir.path(), None).unwrap_err().to_string();
+        assert!(refused.contains("pass both"), "{refused}");
+    }
 
     #[test]
     fn the_root_of_a_disk_is_not_taken_for_an_empty_data_directory() {
