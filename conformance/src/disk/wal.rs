@@ -8,6 +8,8 @@ const HEAD_BYTES: usize = 9;
 pub const VOTE: u8 = 3;
 /// Record type of a log entry.
 pub const APPEND: u8 = 4;
+/// Record type of a purge.
+pub const PURGE: u8 = 6;
 
 /// The position of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,6 +13,7 @@ async fn a_leader_with_a_damaged_file_leaves_the_snapshot_to_another_member() {
     cluster.kill(behind);
     steps::damage_large_value(&cluster, leader).await;
     steps::purge_log(&cluster, leader).await;
+    (0..behind).for_each(|nth| steps::wait_purged(&cluster, nth));
     cluster.spawn(behind);
     wait_logged(&cluster, behind, "installed snapshot");
     steps::assert_large_value_is_intact(&cluster, behind).await;

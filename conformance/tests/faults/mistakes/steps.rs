@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use sternpost_conformance::cluster::{Cluster, START_LIMIT};
-use sternpost_conformance::wait;
 use sternpost_conformance::work::content::{Content, Kind};
+use sternpost_conformance::{disk::wal, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 /// With these flags, [`purge_log`] has its effect.
@@ -64,6 +64,15 @@ pub async fn purge_log(cluster: &Cluster, nth: usize) {
     let written = acknowledged.take(PURGING_WRITES).count();
     let written = tokio::time::timeout(START_LIMIT, written).await;
     written.expect("the cluster accepts writes");
+}
+
+/// Waits until a member has made its first purge, which follows a flush in the background.
+pub fn wait_purged(cluster: &Cluster, nth: usize) {
+    let segment = cluster.member(nth).wal_dir().join("0000000000000001.log");
+    wait::until("the log is purged", START_LIMIT, || {
+        let records = wal::records(&fs::read(&segment).expect("small entries fill no segment"));
+        records.iter().any(|it| it.kind == wal::PURGE).then_some(())
+    });
 }
 
 /// Puts a large value, and changes a bit of it on the disk of member `nth`.

@@ -26,6 +26,9 @@ const WATCHED_ELECTIONS: u32 = 3;
 /// what etcd shows in one of this many runs.
 const RUNS_OF_ETCD: usize = 3;
 
+/// The members mostly wait, so several clusters fit on two cores.
+const PARTITIONS_AT_ONCE: usize = 3;
+
 #[test]
 fn three_members_show_what_etcd_shows() {
     compare_all(3, "0|12,0<1,0>1>2");
@@ -44,8 +47,16 @@ fn compare_all(members: usize, quick: &str) {
         std::env::var("STERNPOST_FAULTS").unwrap_or_else(|_| size(quick, "all").to_owned());
     let mut partitions = shapes::selected(&selected);
     partitions.retain(|partition| partition.size() == members);
-    partitions.retain(|partition| !matches_etcd(partition));
-    let names: Vec<&str> = partitions.iter().map(|it| it.name.as_str()).collect();
+    let mut names = Vec::new();
+    for group in partitions.chunks(size(1, PARTITIONS_AT_ONCE)) {
+        thread::scope(|scope| {
+            let runs = Vec::from_iter(group.iter().map(|it| scope.spawn(|| matches_etcd(it))));
+            for (partition, run) in group.iter().zip(runs) {
+                let matches = run.join().expect("both servers run");
+                names.extend((!matches).then_some(&partition.name));
+            }
+        });
+    }
     assert!(names.is_empty(), "the signals differ in {names:?}");
 }
 
