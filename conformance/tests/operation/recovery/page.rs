@@ -102,5 +102,6 @@ fn command(site: &Site, heading: &str, start: &str) -> String {
     }
     line.replace("s3://backups/etcd", "backups")
         .replace("sudo ", "")
+        .replace("$DATA", "volume0")
         .replace("/var/lib/etcd", "volume0")
 }
