@@ -293,6 +293,8 @@ impl ConsistencyChecker {
         if member.node.reads().view().applied().is_none() {
             return Ok(());
         }
+        // Until the first probes have ended, each peer would be asked in etcd's protocol.
+        let _ = timeout(member.config.election_timeout, member.mode_decided()).await;
         // Directly after a takeover, this member's digest can't be compared with those of others.
         if let Some((index, by_digest)) = digests::collect(&self.prober).await {
             check_digests_match(&by_digest, &format!("entry {index} of the log"))?;
