@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use sternpost_proto::internal::MembersRequest;
 use tokio::time::{sleep, timeout};
 
-/// A starting original campaigns only after an election timeout, which is much longer than this.
+/// The pause between two attempts. It is short, because both processes can vote until one succeeds.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs until it is known which process has this member's place.
