@@ -83,16 +83,8 @@ impl JobSender {
     /// work would delay the peer messages that the calling thread handles. Returns `Some(true)` on
     /// success, `Some(false)` after a fault, and `None` if the chunk must be sent to the apply
     /// thread.
-    ///
-    /// `waiting` is the number of later entries in the log. If there are many, the calling thread is
-    /// busy with them, and it limits the rate of writes on a machine with many cores.
-    pub(crate) fn try_apply_inline(
-        &self,
-        entries: &[Entry],
-        bytes: usize,
-        waiting: u64,
-    ) -> Option<bool> {
-        if bytes > BYTES_INLINE_MAX || entries.len() + waiting as usize > KEYS_INLINE_MAX {
+    pub(crate) fn try_apply_inline(&self, entries: &[Entry], bytes: usize) -> Option<bool> {
+        if bytes > BYTES_INLINE_MAX || entries.len() > KEYS_INLINE_MAX {
             return None;
         }
         let mut accesses = Accesses::default();

@@ -139,8 +139,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             self.snapshots.space.wait_for_entries(ready.bytes).await;
             // The worker itself reports the fault that stopped it.
             let stopped = || io::Error::other("the state machine has stopped");
-            let waiting = self.log.range().end.saturating_sub(last.index + 1);
-            match (self.worker).try_apply_inline(&ready.entries, ready.bytes, waiting) {
+            match self.worker.try_apply_inline(&ready.entries, ready.bytes) {
                 Some(true) => {}
                 Some(false) => return Err(stopped()),
                 None => {
