@@ -36,6 +36,9 @@ pub(super) struct Account {
 
 impl Account {
     fn add(&self, to: Use, change: isize) {
+        if to == Use::Standing {
+            self.add(Use::Request, change);
+        }
         let now = self.bytes[to as usize].fetch_add(change, Relaxed) + change;
         if let Some(reported) = self.reported.get(to as usize) {
             let unreported = now.abs_diff(reported.load(Relaxed));
@@ -116,21 +119,31 @@ impl ConnectionMemory {
 
     /// Whether the connection's requests would exceed its allowance with this many more bytes.
     pub fn refuses(&self, bytes: usize) -> bool {
-        self.exceeds(bytes, MemoryPool::size)
+        self.exceeds(Use::Request, bytes, MemoryPool::size)
     }
 
-    /// Like [`Self::refuses`], for a small call that has a reserve beyond the pool.
-    pub fn refuses_vital(&self) -> bool {
-        self.exceeds(0, |pool| pool.size() + pool.margin())
+    /// Like [`Self::refuses`], for a call or watch whose bytes are already counted.
+    pub fn refuses_more(&self, used_for: Use) -> bool {
+        self.exceeds(used_for, 0, MemoryPool::size)
     }
 
-    fn exceeds(&self, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
+    /// Like [`Self::refuses_more`], for a small call that has a reserve beyond the pool.
+    pub fn refuses_vital(&self, used_for: Use) -> bool {
+        self.exceeds(used_for, 0, |pool| pool.size() + pool.margin())
+    }
+
+    fn exceeds(&self, used_for: Use, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
         let held = self.bytes(Use::Request) + bytes;
         // Responses alone must get no request refused. They can even count as more than the
         // pool, because each counts the values that it shares with others.
         let free = |it: &MemoryPool| {
             let responses = it.bytes(Use::Reserved) + it.bytes(Use::Unsent) / 8 * 7;
-            let responses = responses.min(it.size() / 8 * 7);
+            // They were admitted beside the streams, which therefore leave the last eighth alone.
+            let beside = match used_for {
+                Use::Standing => 0,
+                _ => it.bytes(Use::Standing),
+            };
+            let responses = responses.min((it.size() / 8 * 7).saturating_sub(beside));
             size(it).saturating_sub(it.bytes(Use::Request) + responses + bytes)
         };
         held > SMALL_MESSAGE_BYTES

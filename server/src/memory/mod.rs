@@ -41,6 +41,8 @@ pub enum Use {
     Reserved,
     /// Responses that wait for the client.
     Unsent,
+    /// Streams and their watches, which stay for long. They also count as requests.
+    Standing,
     /// Other bytes that only the client can release: shared events, and incomplete requests.
     Pinned,
     /// Writes that wait in the write queue.

@@ -59,7 +59,7 @@ fn heavy_connections_are_refused_while_there_is_room_for_others() {
             held.push(account.charge(Use::Request, 100_000));
         }
         assert!((112 * MIB..128 * MIB).contains(&pool.used()), "{heavy}");
-        assert!(!pool.account().refuses(MIB) && !accounts[0].refuses_vital());
+        assert!(!pool.account().refuses(MIB) && !accounts[0].refuses_vital(Use::Request));
     }
 }
 
@@ -72,10 +72,22 @@ fn responses_that_share_a_value_get_no_other_client_refused() {
 }
 
 #[test]
+fn watches_and_their_unsent_events_leave_room_for_requests_but_not_for_more_watches() {
+    let pool = pool();
+    let (watcher, writer) = (pool.account(), pool.account());
+    let watches = watcher.charge(Use::Standing, 24 * MIB);
+    let _events = watcher.charge(Use::Unsent, 500 * MIB);
+    assert!(!writer.refuses(8 * MIB) && !watcher.refuses(0));
+    assert!(writer.refuses(16 * MIB) && watcher.refuses_more(Use::Standing));
+    drop(watches);
+    assert_eq!(pool.used(), 500 * MIB);
+}
+
+#[test]
 fn only_small_requests_of_light_connections_pass_beyond_the_pool() {
     let pool = pool();
     let heavy = pool.account().charge(Use::Request, 200 * MIB);
-    assert!(heavy.account.refuses_vital());
+    assert!(heavy.account.refuses_vital(Use::Request));
     assert!(!pool.account().refuses(SMALL_MESSAGE_BYTES));
     assert!(pool.account().refuses(SMALL_MESSAGE_BYTES + 1));
 }

@@ -90,15 +90,24 @@ impl RequestContext {
     }
 }
 
+fn memory_use(method: &Method) -> Use {
+    match method.client_streams {
+        true => Use::Standing,
+        false => Use::Request,
+    }
+}
+
 /// Refuses a call if its connection holds too much. The bytes of its request are already charged.
 pub fn check_memory(
     account: &ConnectionMemory,
     method: &Method,
     request_bytes: usize,
 ) -> Result<(), Status> {
-    let has_reserve =
-        || request_bytes <= CALL_BYTES && is_vital(&method.path) && !account.refuses_vital();
-    if account.refuses(0) && !has_reserve() {
+    let used_for = memory_use(method);
+    let has_reserve = || {
+        request_bytes <= CALL_BYTES && is_vital(&method.path) && !account.refuses_vital(used_for)
+    };
+    if account.refuses_more(used_for) && !has_reserve() {
         AdmissionEvent::MemoryRefused.count();
         let refusal = ApiError::RequestTooManyRequests;
         return Err(match method.client_streams {
@@ -113,11 +122,12 @@ pub fn check_memory(
 impl Call {
     /// Charges a new call to its connection.
     pub fn new(recorder: CallRecorder, account: ConnectionMemory) -> Arc<Self> {
+        let used_for = memory_use(recorder.method());
         Arc::new(Self {
             method: recorder.method().clone(),
             state: Mutex::new(CallState {
                 recorder,
-                charge: account.charge(Use::Request, CALL_BYTES),
+                charge: account.charge(used_for, CALL_BYTES),
                 large: None,
             }),
             account,

@@ -91,7 +91,7 @@ impl<R> WatchStream<R> {
         let key = hub.with(|delivery| delivery.open(require_leader, actor.account()));
         let ticker = Ticker::new(progress_interval);
         Self {
-            charge: actor.account().charge(Use::Request, 0),
+            charge: actor.account().charge(Use::Standing, 0),
             unsent: actor.account().charge(Use::Pinned, 0),
             hub,
             actor,
@@ -109,7 +109,7 @@ impl<R> WatchStream<R> {
         let (revision, key) = (view.revision(), self.key);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                let permission = if self.charge.account.refuses(0) {
+                let permission = if self.charge.account.refuses_more(Use::Standing) {
                     AdmissionEvent::MemoryRefused.count();
                     Err(ApiError::RequestTooManyRequests)
                 } else {
