@@ -72,6 +72,11 @@ impl FairQueue {
         self.0.lock().window.limit(weight_max);
     }
 
+    /// Gives the window a fixed size. Waiting work gets the new room when the next slot ends.
+    pub fn resize(&self, weight: u64) {
+        self.0.lock().window = Window::fixed(weight);
+    }
+
     /// The weight of all slots.
     pub fn used(&self) -> u64 {
         let state = self.0.lock();

@@ -73,10 +73,9 @@ pub struct Reader {
 impl Reader {
     /// A reader with an idle pool.
     pub fn new(member: Arc<Member>) -> Self {
-        Self {
-            member,
-            pool: ReadPool::new(),
-        }
+        let pool = ReadPool::new();
+        pool.fit_into(member.memory_shares().limit);
+        Self { member, pool }
     }
 
     /// Waits until everything that was acknowledged before this call is applied here.

@@ -9,6 +9,10 @@ use sternpost_metrics::AdmissionEvent;
 use sternpost_telemetry::traces;
 use tokio::{sync::oneshot, task::spawn_blocking};
 
+/// A running read takes several MiB outside of the memory pool, for RocksDB's buffers and its thread.
+/// Each class may run one read for each of these bytes of the memory limit.
+const LIMIT_BYTES_PER_READ: u64 = 64 << 20;
+
 /// The class of a read. Each class has its own threads, so that the classes don't delay each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadClass {
@@ -40,6 +44,12 @@ impl ReadPool {
             threads,
             classes: [(); 6].map(|()| FairQueue::new(Window::fixed(threads as u64))),
         }
+    }
+
+    /// Runs fewer reads than there are cores, if the memory limit requires that.
+    pub fn fit_into(&self, limit_bytes: u64) {
+        let reads = (self.threads as u64).min(limit_bytes / LIMIT_BYTES_PER_READ);
+        self.classes.iter().for_each(|class| class.resize(reads));
     }
 
     /// Whether reads use at least as many threads as there are cores.

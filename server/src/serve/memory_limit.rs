@@ -41,6 +41,7 @@ pub async fn follow(services: Arc<Services>) {
         // Also without a change: a reduction takes several calls, and a snapshot resets the caches.
         let shares = MemoryShares::of(limit);
         services.member.resize_memory(shares);
+        services.reader.pool.fit_into(shares.limit);
         services.writes.resize(shares.writes);
     }
 }

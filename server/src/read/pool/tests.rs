@@ -26,6 +26,20 @@ async fn long_reads_do_not_block_other_read_classes() {
     assert!(!pool.is_saturated());
 }
 
+#[test]
+fn the_memory_limit_bounds_the_reads_of_many_cores() {
+    let pool = ReadPool {
+        threads: 32,
+        ..ReadPool::new()
+    };
+    for (limit_mib, reads) in [(256, 4), (8192, 32), (128, 2)] {
+        pool.fit_into(limit_mib << 20);
+        let queue = &pool.classes[ReadClass::Long as usize];
+        let running = Vec::from_iter(std::iter::from_fn(|| queue.try_enter(1)));
+        assert_eq!(running.len(), reads);
+    }
+}
+
 #[tokio::test]
 async fn a_client_waits_in_proportion_to_its_keys_and_returned_bytes() {
     let [heavy, light, other] = [1, 2, 3].map(Flow::of_client);
