@@ -14,7 +14,7 @@ use sternpost_datadir::inventory::Inventory;
 use sternpost_proto::internal::MemberRecord;
 use sternpost_storage::layout;
 
-const ADDING: &str = "Start each with the settings that `member add` prints. With --sternpost-join and --sternpost-replace-lost-members, skip the etcdctl commands.\n";
+const ADDING: &str = "Start each with its usual settings, overridden by those that `member add` prints. With --sternpost-join and --sternpost-replace-lost-members, skip the etcdctl commands.\n";
 
 /// Prints why some sources should be kept.
 pub fn warn(plan: &Plan<'_>) {
@@ -139,7 +139,7 @@ pub fn growth(config: &Config, members: &Members) -> String {
     } else {
         text += "Once the cluster serves, add the other hosts one at a time, or new ones in their place:\n";
         text.extend(others.into_iter().map(addition));
-        text += "Start each with the settings that `member add` prints. With --sternpost-join, skip the etcdctl commands, and start all at once.\n";
+        text += "Start each with its usual settings, overridden by those that `member add` prints. With --sternpost-join, skip the etcdctl commands, and start all at once.\n";
     }
     text
 }
