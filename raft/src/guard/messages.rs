@@ -10,6 +10,7 @@ use crate::types::{
     log_id,
     membership::is_removed,
 };
+use std::ops::ControlFlow;
 use sternpost_proto::internal::{self as pb, History, log_entry::Payload};
 
 type Checked<T = ()> = Result<T, Refusal>;
@@ -175,16 +176,30 @@ impl Guard {
 
     /// The answer to `Members` from this member's own listed URL. Stops this process if another one
     /// runs there as the same member. A forced copy may run on, because it has other peers.
-    pub fn answer_at_own_url(&self, answer: &pb::MembersResponse) {
+    ///
+    /// Returns whether to ask again. If this process is ahead of one that is still starting, the
+    /// startup check is about to stop that one, and the member needs one of the two.
+    pub async fn answer_at_own_url(&self, answer: &pb::MembersResponse) -> ControlFlow<()> {
         let (own, view) = (self.parts.identity.member_id, self.parts.reads.view());
+        if answer.member_id == own && answer.started_unix_nanos == self.started_unix_nanos {
+            return ControlFlow::Break(());
+        }
         let is_peer = |id| id != own && view.members().iter().any(|(known, _)| known.0 == id);
         let mut theirs = answer.members.iter().filter_map(|it| it.node.as_ref());
-        if answer.member_id == own
-            && answer.started_unix_nanos != self.started_unix_nanos
-            && theirs.any(|node| is_peer(node.id))
-        {
-            self.stop(Refusal::OriginalRuns(own));
+        let is_rival = answer.member_id == own && theirs.any(|node| is_peer(node.id));
+        if !is_rival {
+            return ControlFlow::Continue(());
         }
+        let rival = Acknowledged {
+            term: answer.vote.map_or(0, |vote| vote.term),
+            last: answer.last.as_ref().map(log_id_from_message),
+        };
+        let position = acknowledged::own(&self.parts.log).await;
+        if !answer.takes_part && position.is_ok_and(|own| own > rival) {
+            return ControlFlow::Continue(());
+        }
+        self.stop(Refusal::OriginalRuns(own));
+        ControlFlow::Break(())
     }
 
     /// Stops this member if it lacks a term or an entry that another member says it has acknowledged.

@@ -449,6 +449,7 @@ impl Endpoint {
             is_mixed: self.parts.transport.is_mixed(),
             member_id,
             started_unix_nanos: self.parts.guard.started_unix_nanos,
+            takes_part: self.parts.guard.permit.is_granted(),
         })
     }
 

@@ -439,3 +439,47 @@ async fn callers_of_earlier_versions_are_told_apart_by_their_timelines() {
     admit(begun(4, 0)).unwrap();
     end(node).await;
 }
+
+#[tokio::test]
+async fn a_copy_yields_to_its_original_unless_that_is_about_to_stop() {
+    let listed = |id| pb::ClusterMember {
+        node: Some(pb::Node {
+            id,
+            ..Default::default()
+        }),
+        is_learner: false,
+    };
+    let original = |last, takes_part| pb::MembersResponse {
+        member_id: 1,
+        members: [1, 2, 3].map(listed).into(),
+        vote: heartbeat(1).vote,
+        last: Some(id(1, last)),
+        takes_part,
+        ..Default::default()
+    };
+    for stopping in [original(5, false), original(4, true)] {
+        let site = Site::new();
+        let node = site.follower().await;
+        let guard = node.endpoint().guard();
+        let itself = node
+            .endpoint()
+            .members(&second(), pb::MembersRequest {})
+            .await;
+        let forced = pb::MembersResponse {
+            members: vec![listed(1)],
+            ..stopping.clone()
+        };
+        let successor = pb::MembersResponse {
+            member_id: 4,
+            ..stopping.clone()
+        };
+        for harmless in [forced, successor, original(4, false)] {
+            assert!(guard.answer_at_own_url(&harmless).await.is_continue());
+        }
+        assert!(guard.answer_at_own_url(&itself.unwrap()).await.is_break());
+        assert!(site.faults.texts().is_empty());
+        assert!(guard.answer_at_own_url(&stopping).await.is_break());
+        site.expect_stop("another process runs as member").await;
+        end(node).await;
+    }
+}

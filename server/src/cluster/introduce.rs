@@ -7,9 +7,9 @@ use super::leader::LeaderLink;
 use crate::member::Member;
 use futures_util::future::join_all;
 use std::sync::Arc;
-use sternpost_proto::internal::{MembersRequest, MembersResponse};
+use sternpost_proto::internal::MembersResponse;
 use sternpost_raft::peer::PeerChannel;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Keeps a connection to each member that `--initial-cluster` leads to, until this member has caught
@@ -28,7 +28,7 @@ pub async fn run(member: Arc<Member>, link: Arc<LeaderLink>, published: Cancella
             if channels.is_empty() {
                 channels = channels_to_others(&member, &link).await;
             }
-            member_lists(&member, &channels).await;
+            member_lists(&link, &channels).await;
         }
     };
     published.run_until_cancelled(introducing).await;
@@ -44,28 +44,17 @@ async fn channels_to_others(member: &Member, link: &LeaderLink) -> Vec<Arc<dyn P
     let listed: Vec<_> = listed
         .map(|it| link.channel(0, vec![it.url.to_string()]))
         .collect();
-    let list = member_lists(member, &listed)
-        .await
-        .pop()
-        .unwrap_or_default();
+    let list = member_lists(link, &listed).await.pop().unwrap_or_default();
     let nodes = list.members.into_iter().filter_map(|it| it.node);
     let others = nodes.filter(|it| it.id != member.identity.member_id);
     others.map(|it| link.channel(it.id, it.peer_urls)).collect()
 }
 
 /// Makes a call on each channel, which connects it.
-async fn member_lists(member: &Member, channels: &[Arc<dyn PeerChannel>]) -> Vec<MembersResponse> {
-    let mut calls = Vec::new();
-    for channel in channels {
-        calls.push(timeout(
-            member.config.request_timeout(),
-            channel.members(MembersRequest {}),
-        ));
-    }
-    join_all(calls)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect()
+async fn member_lists(
+    link: &LeaderLink,
+    channels: &[Arc<dyn PeerChannel>],
+) -> Vec<MembersResponse> {
+    let answers = join_all(channels.iter().map(|it| link.members(&**it))).await;
+    answers.into_iter().flatten().collect()
 }

@@ -65,6 +65,13 @@ impl LeaderLink {
         })
     }
 
+    /// The member list at the other end of a channel, if it answers in time.
+    pub async fn members(&self, channel: &dyn PeerChannel) -> Option<pb::MembersResponse> {
+        let call = channel.members(pb::MembersRequest {});
+        let deadline = Instant::now() + self.member.config.request_timeout();
+        timeout_at(deadline, call).await.ok()?.ok()
+    }
+
     /// Records the addresses from which a member calls.
     pub fn note_addresses(&self, id: u64, addresses: Vec<SocketAddr>) {
         self.transport.note_addresses(self.caller(id), addresses);

@@ -1,13 +1,13 @@
 //! Stops a copy of a member's data that runs beside its original.
 //!
-//! Two processes with one member ID could both vote in one term. A process whose peer URL isn't in
-//! the member list was either moved or copied, so it keeps asking who answers at its listed URLs.
-//! `--sternpost-join` has a check of its own, which also knows the names of the processes.
+//! Two processes with one member ID could both vote in one term. A clone has the flags of its
+//! original, so only the answer at the member's listed URLs tells them apart. A member that has moved,
+//! or whose network doesn't lead back to itself, gets no answer and keeps asking.
+//! `--sternpost-join` has a check of its own for a process that advertises another URL.
 
 use super::leader::LeaderLink;
 use crate::member::Member;
 use std::{sync::Arc, time::Duration};
-use sternpost_proto::internal::MembersRequest;
 use tokio::time::{sleep, timeout};
 
 /// The pause between two attempts. It is short, because both processes can vote until one succeeds.
@@ -15,29 +15,34 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs until it is known which process has this member's place.
 pub async fn run(member: Arc<Member>, link: Arc<LeaderLink>) {
-    if !member.config.sternpost_join.is_empty() {
-        return;
-    }
-    while let Some(urls) = other_listed_urls(&member) {
-        let asked = link.channel(0, urls);
-        let answer = timeout(
-            member.config.request_timeout(),
-            asked.members(MembersRequest {}),
-        );
-        if let Ok(Ok(answer)) = answer.await {
-            member.node.endpoint().guard().answer_at_own_url(&answer);
+    let guard = member.node.endpoint().guard();
+    // Only an election is urgent, and a member that refuses its own certificate logs each attempt.
+    let mut calm_interval = ASK_INTERVAL;
+    while let Some(urls) = listed_urls(&member) {
+        // A mixed cluster has connections only to its other members.
+        if member.mixed().is_none()
+            && let Some(answer) = link.members(&*link.channel(0, urls)).await
+            && guard.answer_at_own_url(&answer).await.is_break()
+        {
             return;
         }
         sleep(ASK_INTERVAL).await;
+        if let Some(leader) = member.leadership.now().leader {
+            let lost = timeout(calm_interval, member.leadership.lost(leader)).await;
+            if lost.is_err() {
+                calm_interval *= 2;
+            }
+        }
     }
 }
 
-/// This member's listed peer URLs, unless the process advertises one of them, or has no peers.
-fn other_listed_urls(member: &Member) -> Option<Vec<String>> {
+/// This member's listed peer URLs, unless it has no peers, or `--sternpost-join` checks the process.
+fn listed_urls(member: &Member) -> Option<Vec<String>> {
     let view = member.node.reads().view();
     let own = member.identity.member_id;
     let (_, listed) = view.members().iter().find(|(id, _)| id.0 == own)?;
     let mut advertised = member.config.initial_advertise_peer_urls.iter();
     let is_in_place = advertised.any(|url| listed.peer_urls.contains(&url.to_string()));
-    (!is_in_place && view.members().len() > 1).then(|| listed.peer_urls.clone())
+    let is_checked = !is_in_place && !member.config.sternpost_join.is_empty();
+    (!is_checked && view.members().len() > 1).then(|| listed.peer_urls.clone())
 }

@@ -69,19 +69,27 @@ async fn empty_members_found_no_cluster_beside_a_restored_one_but_can_join_it() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_exits_when_its_original_starts_but_a_member_finds_itself() {
+    // Only a first start needs `--initial-advertise-peer-urls`, but a clone has it too.
+    for advertises in [false, true] {
+        start_copy_then_original(advertises);
+    }
+}
+
+fn start_copy_then_original(advertises: bool) {
     let addresses = Addresses::loopback();
     let plan = Plan::new(Kind::Sternpost, 3).on(&addresses).without_fsync();
     let mut cluster = plan.start();
     cluster.kill_all();
     let (dir, elsewhere) = (cluster.member(0).dir().to_owned(), addresses.host(3));
-    // Neither process has `--initial-advertise-peer-urls`, which only a first start needs.
+    let listed = cluster.member(0).peer_url();
     let start = |data: &str, peer_url: &str, client_host: &str| {
-        let flags = [
+        let mut flags = vec![
             format!("--data-dir={}", dir.join(data).display()),
             format!("--listen-peer-urls={peer_url}"),
             format!("--listen-client-urls=http://{client_host}:2379"),
             format!("--advertise-client-urls=http://{client_host}:2379"),
         ];
+        flags.extend(advertises.then(|| format!("--initial-advertise-peer-urls={listed}")));
         Process::start(
             &binaries::sternpost(),
             &flags,
@@ -93,7 +101,7 @@ async fn a_copy_exits_when_its_original_starts_but_a_member_finds_itself() {
     assert_eq!(command::run("cp".as_ref(), &["-a", &data, &copy]).code, 0);
 
     let copy = start("copy", &format!("http://{elsewhere}:2380"), &elsewhere);
-    let original = start("data", &cluster.member(0).peer_url(), &addresses.host(0));
+    let original = start("data", &listed, &addresses.host(0));
     wait::until("the copy exits", START_LIMIT, || {
         copy.has_ended().then_some(())
     });

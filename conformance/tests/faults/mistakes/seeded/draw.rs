@@ -35,6 +35,8 @@ pub enum Mistake {
         usage: Usage,
         owner_runs: bool,
     },
+    /// All members stop, and clones of all voters but one start before the originals do.
+    ClonedMajority { spared: usize },
     /// A voter starts on the wrong data at its listed address. Forcing it there can't be undone.
     InPlace { member: usize, data: WrongData },
 }
@@ -108,6 +110,9 @@ fn mistakes(random: &mut StdRng, members: usize) -> Vec<Mistake> {
             data,
         });
     let mut all = [elsewhere, in_place].concat();
+    all.push(Mistake::ClonedMajority {
+        spared: random.random_range(0..VOTERS),
+    });
     all.shuffle(random);
     all.truncate(size(1, all.len()));
     all

@@ -34,6 +34,7 @@ async fn run(draw: &Draw) {
                 usage,
                 owner_runs,
             } => use_copy_elsewhere(&mut site, member, usage, owner_runs).await,
+            Mistake::ClonedMajority { spared } => clone_majority(&mut site, spared).await,
             Mistake::InPlace { member, data } => start_on(&mut site, member, data).await,
         }
         site.wait_all_serve().await;
@@ -68,6 +69,30 @@ async fn use_copy_elsewhere(site: &mut Site, member: usize, usage: Usage, owner_
         site.take_data(member);
         site.put_data(member, &copy);
         site.cluster.spawn(member);
+    }
+}
+
+/// One process must be left of each member, and the load must keep every write of the clones.
+async fn clone_majority(site: &mut Site, spared: usize) {
+    let copies = [1, 2].map(|nth| (spared + nth) % VOTERS);
+    site.cluster.kill_all();
+    let clones = copies.map(|member| site.start_clone(member));
+    (0..site.cluster.size()).for_each(|nth| site.cluster.spawn(nth));
+    site.assert_serving_only(spared).await;
+    for (member, (clone, data)) in copies.into_iter().zip(clones) {
+        let original_runs = catches_up(site, member);
+        if original_runs {
+            wait::until("the clone exits", START_LIMIT, || {
+                clone.has_ended().then_some(())
+            });
+        }
+        drop(clone);
+        // A clone that has voted first has taken the member's place, as after a move.
+        if !original_runs {
+            site.take_data(member);
+            site.put_data(member, &data);
+            site.cluster.spawn(member);
+        }
     }
 }
 

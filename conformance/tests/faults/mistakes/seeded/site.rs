@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 pub const VOTERS: usize = 3;
 pub const STANDBY: usize = VOTERS;
-/// The host that no member list has.
+/// A host that no member list has. Each voter's clone has one of the hosts before it.
 const SPARE_HOST: usize = MEMBERS_MAX - 1;
 
 const PREFIX: &str = "mistakes";
@@ -38,7 +38,7 @@ pub struct Site {
     join_flags: Vec<String>,
     purges_log: bool,
     faults: Faults,
-    spare_host: String,
+    hosts: Vec<String>,
     names: usize,
     dir: TempDir,
 }
@@ -81,7 +81,7 @@ impl Site {
             join_flags,
             purges_log: draw.purges_log,
             faults,
-            spare_host: addresses.host(SPARE_HOST),
+            hosts: Vec::from_iter((0..MEMBERS_MAX).map(|nth| addresses.host(nth))),
             names: 0,
             dir: TempDir::new().expect("the temporary directory is writable"),
         };
@@ -104,11 +104,17 @@ impl Site {
     }
 
     pub async fn wait_all_serve(&self) {
-        self.wait_for_puts(3, None).await;
+        self.wait_for_puts(3, |_| true).await;
     }
 
     pub async fn assert_serving_without(&self, absent: Option<usize>) {
-        self.wait_for_puts(PUTS_BESIDE_A_MISTAKE, absent).await;
+        self.wait_for_puts(PUTS_BESIDE_A_MISTAKE, |nth| Some(nth) != absent)
+            .await;
+    }
+
+    pub async fn assert_serving_only(&self, voter: usize) {
+        self.wait_for_puts(PUTS_BESIDE_A_MISTAKE, |nth| nth == voter)
+            .await;
     }
 
     /// Makes the voters acknowledge writes that the copies so far lack.
@@ -121,11 +127,16 @@ impl Site {
 
     /// Copies the data of a running member, as a snapshot of its volume would.
     pub fn copy(&mut self, member: usize) -> PathBuf {
-        let copy = self.new_path("copy");
         self.cluster.pause(member);
+        let copy = self.copy_files(member);
+        self.cluster.resume(member);
+        copy
+    }
+
+    fn copy_files(&mut self, member: usize) -> PathBuf {
+        let copy = self.new_path("copy");
         let data = self.cluster.member(member).data_dir();
         let copied = command::run(Path::new("cp"), &["-a", &text(&data), &text(&copy)]);
-        self.cluster.resume(member);
         assert_eq!(copied.code, 0, "{}", copied.errors);
         copy
     }
@@ -172,8 +183,7 @@ impl Site {
     /// Starts a copy on the spare host, with its member's settings apart from the addresses.
     pub fn start_elsewhere(&mut self, member: usize, copy: &Path, usage: Usage) -> Process {
         let name = self.cluster.member(member).name().to_owned();
-        let peer = (self.security).peer_url(&format!("{}:{PEER_PORT}", self.spare_host));
-        let client = self.cluster.credentials().url(&self.spare_endpoint());
+        let peer = self.peer_url(SPARE_HOST);
         let data = match usage {
             Usage::Restored => self.new_path("restored"),
             Usage::Started | Usage::Forced => copy.to_owned(),
@@ -188,11 +198,38 @@ impl Site {
         if usage == Usage::Restored {
             restore(copy, &flags);
         }
+        flags.push(format!("--force-new-cluster={}", usage == Usage::Forced));
+        let process = self.start_at(SPARE_HOST, flags);
+        // `--sternpost-join` may keep a copy waiting.
+        let must_serve = usage != Usage::Started && self.join_flags.is_empty();
+        assert!(
+            !must_serve || process.wait_ready(START_LIMIT),
+            "{}",
+            process.tail()
+        );
+        process
+    }
+
+    /// Starts a copy of a stopped member that advertises the member's URL, and adds it to the load.
+    /// Returns its data too.
+    pub fn start_clone(&mut self, member: usize) -> (Process, PathBuf) {
+        let (data, host) = (self.copy_files(member), SPARE_HOST - 1 - member);
+        let flags = vec![
+            format!("--name={}", self.cluster.member(member).name()),
+            format!("--data-dir={}", data.display()),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(member)),
+        ];
+        let client = Client::lazy(&self.endpoint(host), self.cluster.credentials());
+        self.load.add(client, PUT_EVERY);
+        (self.start_at(host, flags), data)
+    }
+
+    fn start_at(&mut self, host: usize, mut flags: Vec<String>) -> Process {
+        let client = self.cluster.credentials().url(&self.endpoint(host));
         flags.extend([
-            format!("--listen-peer-urls={peer}"),
+            format!("--listen-peer-urls={}", self.peer_url(host)),
             format!("--listen-client-urls={client}"),
             format!("--advertise-client-urls={client}"),
-            format!("--force-new-cluster={}", usage == Usage::Forced),
         ]);
         flags.extend(self.security.flags.iter().chain(&self.join_flags).cloned());
         let log = self.new_path("log");
@@ -202,13 +239,6 @@ impl Site {
             let log = fs::read_to_string(&log).ok()?;
             (process.has_ended() || has_contact(&log)).then_some(())
         });
-        // `--sternpost-join` may keep a copy waiting.
-        let must_serve = usage != Usage::Started && self.join_flags.is_empty();
-        assert!(
-            !must_serve || process.wait_ready(START_LIMIT),
-            "{}",
-            process.tail()
-        );
         process
     }
 
@@ -221,13 +251,13 @@ impl Site {
     pub async fn assert_disk_has(&mut self, member: usize, disk: &Path, keys: Vec<String>) {
         self.join_flags.clear();
         let _process = self.start_elsewhere(member, disk, Usage::Forced);
-        let client = Client::lazy(&self.spare_endpoint(), self.cluster.credentials());
+        let client = Client::lazy(&self.endpoint(SPARE_HOST), self.cluster.credentials());
         assert_has(client, keys).await;
     }
 
-    /// Waits until each voter except `absent` has acknowledged `count` more puts.
-    async fn wait_for_puts(&self, count: usize, absent: Option<usize>) {
-        let voters = (0..VOTERS).filter(|nth| Some(*nth) != absent);
+    /// Waits until each selected voter has acknowledged `count` more puts.
+    async fn wait_for_puts(&self, count: usize, selects: impl Fn(usize) -> bool) {
+        let voters = (0..VOTERS).filter(|nth| selects(*nth));
         let goals = Vec::from_iter(voters.map(|nth| (nth, self.load.acked_through(nth) + count)));
         wait::until_async("each voter acknowledges puts", START_LIMIT, || async {
             for member in goals.iter().map(|(nth, _)| self.cluster.member(*nth)) {
@@ -244,8 +274,13 @@ impl Site {
         .await;
     }
 
-    fn spare_endpoint(&self) -> String {
-        format!("{}:{CLIENT_PORT}", self.spare_host)
+    fn endpoint(&self, host: usize) -> String {
+        format!("{}:{CLIENT_PORT}", self.hosts[host])
+    }
+
+    fn peer_url(&self, host: usize) -> String {
+        let address = format!("{}:{PEER_PORT}", self.hosts[host]);
+        self.security.peer_url(&address)
     }
 
     fn new_path(&mut self, kind: &str) -> PathBuf {
