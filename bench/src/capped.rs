@@ -11,6 +11,7 @@ use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
 use crate::requests::put;
+use crate::stats::{median, median_of};
 use futures_util::FutureExt as _;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -42,8 +43,9 @@ const GP3: Caps = Caps {
     iops: 3000,
     mib: 125,
 };
-/// The caps of each row, and whether the members are compacted and defragmented meanwhile.
-const ROWS: [(Caps, bool); 3] = [(SMALL, false), (GP3, false), (GP3, true)];
+/// The caps of each row, whether the members are compacted and defragmented meanwhile, and the number
+/// of rounds. The servers are closest on the small volume.
+const ROWS: [(Caps, bool, usize); 3] = [(SMALL, false, 3), (GP3, false, 1), (GP3, true, 1)];
 
 #[derive(Clone, Copy, Debug)]
 enum Setup {
@@ -56,25 +58,29 @@ enum Setup {
 pub async fn section(options: &Options) -> Section {
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
     let rate = options.rate.unwrap_or(RATE);
-    for (caps, has_housekeeping) in ROWS {
+    for (caps, has_housekeeping, rounds) in ROWS {
         let Caps { iops, mib } = caps;
         let mut what = format!("{rate} updates of 4 KiB a second on {iops} IOPS and {mib} MiB/s");
         if has_housekeeping {
             what += ", compacted and defragmented";
         }
         let p99 = |setup| measure(setup, caps, has_housekeeping, options);
-        let (ours, floor) = (p99(Setup::Sternpost).await, p99(Setup::Floor).await);
-        let etcd = AssertUnwindSafe(p99(Setup::Etcd)).catch_unwind().await;
-        if etcd.is_err() {
+        let (mut ours, mut etcd) = (Vec::new(), Vec::new());
+        for _ in 0..options.rounds.unwrap_or(rounds) {
+            ours.push(p99(Setup::Sternpost).await);
+            etcd.extend(AssertUnwindSafe(p99(Setup::Etcd)).catch_unwind().await);
+        }
+        if etcd.len() < ours.len() {
             what += "; etcd has failed";
         }
+        let (ours, floor) = (median(&ours), p99(Setup::Floor).await);
         checks.push(Check::ratio(&format!("{what}: p99"), ours, floor, GOAL));
         rows.push(Row {
             name: "capped",
             load: what,
             p99: format!(
                 "{}; {}x the floor of {} ms",
-                compare(etcd.unwrap_or(f64::NAN), ours, " ms"),
+                compare(median_of(&etcd, |it| *it), ours, " ms"),
                 number(ours / floor),
                 number(floor)
             ),

@@ -6,7 +6,7 @@ use crate::cost::Cost;
 use crate::options::Options;
 use crate::report::Section;
 use crate::requests::{get, put, update};
-use crate::stats::Latencies;
+use crate::stats::{Latencies, median_of};
 use crate::workloads::Sample;
 use crate::{chart, load};
 use bytes::Bytes;
@@ -26,7 +26,8 @@ const MEMBERS: usize = 3;
 const CONNECTIONS: usize = 6;
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 1024;
-const WINDOW_SECS: u64 = 8;
+const WINDOW_SECS: u64 = 5;
+const ROUNDS: usize = 3;
 
 #[derive(Clone, Copy)]
 enum Work {
@@ -80,10 +81,13 @@ pub async fn section(options: &Options) -> Section {
     let clusters = [filled(Kind::Etcd).await, filled(Kind::Sternpost).await];
     let (mut rows, mut checks, mut bars) = (Vec::new(), Vec::new(), Vec::new());
     for (what, work, pace, is_follower, goal) in LOADS {
-        let [etcd, ours] = clusters
-            .each_ref()
-            .map(|it| measure(it, work, pace, is_follower, window));
-        let (etcd, ours) = (etcd.await, ours.await);
+        let mut samples = [Vec::new(), Vec::new()];
+        for _ in 0..options.rounds.unwrap_or(ROUNDS) {
+            for (cluster, samples) in clusters.iter().zip(&mut samples) {
+                samples.push(measure(cluster, work, pace, is_follower, window).await);
+            }
+        }
+        let [etcd, ours] = samples.map(|it| medians(&it));
         println!("cluster: {what}: {etcd:.2?}, {ours:.2?}");
         rows.push(ours.compared(&etcd, "cluster", what));
         let name = |figure| format!("three members: {what}: {figure}");
@@ -107,6 +111,16 @@ pub async fn section(options: &Options) -> Section {
             .expect("the chart can be written");
     }
     Section::of_rows(title.to_owned(), rows, checks)
+}
+
+fn medians(samples: &[Sample]) -> Sample {
+    Sample {
+        per_sec: median_of(samples, |it| it.per_sec),
+        p99: median_of(samples, |it| it.p99),
+        cpu_us: median_of(samples, |it| it.cpu_us),
+        rss_mib: median_of(samples, |it| it.rss_mib),
+        ..Sample::default()
+    }
 }
 
 fn key(number: u64) -> Bytes {
