@@ -16,7 +16,7 @@ use super::{
         self, Arguments, Base, Candidate, Goal, Members, Outcome, Sources, members_in, steps,
     },
 };
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use sternpost_backup::{Name, is_encrypted};
@@ -187,13 +187,6 @@ impl Target {
             Ok(compactions)
         })?;
         let into = &self.config.data_dir;
-        let owned = restore_owner_of_member(into, &self.config.wal_dir);
-        owned.map_err(|error| {
-            anyhow!(
-                "can't give the data to the owner of {}: {error}",
-                into.display()
-            )
-        })?;
         eprintln!(
             "restored revision {revision} from {} into {}",
             newest.name,
@@ -265,6 +258,12 @@ impl Target {
             }
             Ok((finished, scheduled))
         })?;
+        let into = &self.config.data_dir;
+        // The data is complete, and root may lack the right to change owners, as in a container.
+        if let Err(error) = restore_owner_of_member(into, &self.config.wal_dir) {
+            let into = into.display();
+            eprintln!("warning: can't give the data to the owner of {into}: {error}");
+        }
         for name in names(&self.config.initial_cluster) {
             let urls = urls_of(&self.config.initial_cluster, name);
             let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
