@@ -90,14 +90,6 @@ fn copy(options: MigrateOptions, form: &str) -> Result<String, Failure> {
         printer.print(&progress);
     });
     let report = copied.map_err(Failure::work)?;
-    if let Some(missed) = report.missed.filter(|missed| *missed != 0) {
-        return Err(Failure::Work(format!(
-            "{} is complete up to revision {}, but clients have written {missed} more revisions to the source since. \
-             Remove the directory and copy again, either with --stop-writes or after stopping all writers",
-            data_dir.display(),
-            report.revision
-        )));
-    }
     format_report(form, &report, &data_dir)
 }
 

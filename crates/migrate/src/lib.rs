@@ -120,10 +120,18 @@ fn attempt(
             why.into()
         })
     });
-    let Err(error) = built else {
-        return Ok(session.report());
+    let failure = match built.map(|_| session.report()) {
+        Ok(report) => match report.missed.filter(|missed| *missed != 0) {
+            None => return Ok(report),
+            Some(missed) => MigrateError::Fatal(format!(
+                "{} is complete up to revision {}, but clients have written {missed} more revisions to the source \
+                 since. Remove the directory and copy again, either with --stop-writes or after stopping all writers",
+                options.config.data_dir.display(),
+                report.revision
+            )),
+        },
+        Err(error) => failure.unwrap_or_else(|| error.into()),
     };
-    let failure = failure.unwrap_or_else(|| error.into());
     // The attempt has failed, so unblock writes on the source.
     match session.release() {
         Ok(()) => Err(failure),

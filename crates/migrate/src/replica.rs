@@ -46,6 +46,10 @@ impl<'a> Replica<'a> {
         on_progress: &mut dyn FnMut(usize),
     ) -> Result<Self, MigrateError> {
         snapshot::import(file, store, on_progress)?;
+        // Without an origin, the source runs etcd, where the rules are not in force.
+        if snapshot::origin(file)?.is_some() {
+            snapshot::import_limits(file, store)?;
+        }
         let leases = snapshot::leases(file)?;
         let leases = leases.iter().map(|lease| (lease.id.0, lease.ttl_secs));
         let compactions = Compactions::of(file)?;

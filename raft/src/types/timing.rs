@@ -129,7 +129,7 @@ impl Timing {
         ETCD_PATIENCE.max(self.0)
     }
 
-    /// etcd's request timeout, and the limit for connecting and for the answer to any call.
+    /// etcd's request timeout, and the limit for connecting and for the answer to a short call.
     pub(crate) fn request(self) -> Duration {
         ETCD_PATIENCE + self.percent(ETCD_LATEST)
     }
