@@ -274,6 +274,27 @@ fn root_leaves_no_files_that_the_member_cannot_read() {
 }
 
 #[test]
+fn a_snapshot_that_root_restores_belongs_to_the_owner_of_the_directory() {
+    const OWNER: &str = "65534";
+    let (server, files) = (Target::fresh(Kind::Sternpost), TempDir::new().unwrap());
+    let [file, data] =
+        ["snapshot.db", "data"].map(|it| files.path().join(it).display().to_string());
+    save(server.endpoint(), file.as_ref());
+    std::fs::create_dir(&data).unwrap();
+    if run(Path::new("chown"), &[OWNER, &data]).code != 0 {
+        sternpost_conformance::skip("only root can change the owner of files");
+        return;
+    }
+    let output = run(
+        &Tools::new().ours,
+        &["snapshot", "restore", &file, "--data-dir", &data],
+    );
+    assert_eq!(output.code, 0, "{}", output.errors);
+    let foreign = run(Path::new("find"), &[&data, "!", "-uid", OWNER]);
+    assert_eq!((foreign.code, foreign.answer.as_str()), (0, ""));
+}
+
+#[test]
 fn a_backup_by_root_belongs_to_the_owner_of_its_directory() {
     const OWNER: &str = "65534";
     let (server, backups) = (Target::fresh(Kind::Sternpost), TempDir::new().unwrap());

@@ -4,7 +4,7 @@
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
 use std::io::{BufRead, BufReader, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
@@ -13,6 +13,8 @@ use sternpost_conformance::auth::log_in;
 use sternpost_conformance::binaries;
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
+use sternpost_conformance::command;
+use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::environment::security::{PASSWORD, ROOT, Security};
 use sternpost_conformance::etcdctl::run::etcdctl;
 use sternpost_conformance::snapshots::{compare, work::work};
@@ -53,7 +55,17 @@ struct Migration {
 
 impl Migration {
     fn start(from: &str, data: &Path, flags: &[&str]) -> Self {
+        Self::start_with(Vec::new(), from, data, flags)
+    }
+
+    fn start_with(
+        variables: Vec<(String, PathBuf)>,
+        from: &str,
+        data: &Path,
+        flags: &[&str],
+    ) -> Self {
         let mut child = Command::new(binaries::sternpost())
+            .envs(variables)
             .args(["migrate", "--from", from, "--data-dir"])
             .arg(data)
             .args(flags)
@@ -409,4 +421,37 @@ async fn a_cluster_that_is_secured_meanwhile_has_a_secured_copy() {
     let token = log_in(&copy, ROOT, PASSWORD).await;
     let mut copy = copy.with_token(&token.expect("the password is the old one"));
     copy.kv.range(keys).await.expect("root may read");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_that_comes_too_late_fails_the_copy_and_disarms_the_alarm() {
+    let (source, dir, faults) = (Target::fresh(Kind::Sternpost), dir(), Faults::new());
+    ctl(source.endpoint(), "put key value");
+    // The copy gets its raft log after the last change has been copied.
+    faults.arm(Fault::Slow(Duration::from_secs(5)), "/wal");
+    let (data, flags) = (dir.path().join("data"), ["--now", "--stop-writes"]);
+    let migration = Migration::start_with(faults.environment(), source.endpoint(), &data, &flags);
+    faults.wait_hits(1).await;
+    ctl(source.endpoint(), "del key");
+    faults.disarm();
+    let (code, _, stderr) = migration.wait_end();
+    assert!(code == 1 && stderr.contains("1 more revisions"), "{stderr}");
+    ctl(source.endpoint(), "put key again");
+}
+
+#[test]
+fn a_copy_of_sternpost_has_its_limits() {
+    let (source, dir) = (Target::fresh(Kind::Sternpost), dir());
+    let limit = |target: &Target, line: &str| {
+        let line = format!("limit {line} --endpoints {}", target.endpoint());
+        let output = command::tool(Kind::Sternpost, &Vec::from_iter(line.split(' ')));
+        assert_eq!(output.code, 0, "{}", output.errors);
+        output.answer
+    };
+    ctl(source.endpoint(), "put /a/key value");
+    limit(&source, "set --prefix /a/ --quota-keys 5");
+    let data = dir.path().join("data");
+    let (code, _, stderr) = Migration::start(source.endpoint(), &data, &["--now"]).wait_end();
+    assert_eq!(code, 0, "{stderr}");
+    assert_eq!(limit(&serve(&data), "list"), limit(&source, "list"));
 }
