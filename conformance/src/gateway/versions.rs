@@ -117,6 +117,8 @@ fn is_stricter_syntax(minor: u64, response: &GatewayResponse) -> bool {
             "illegal base64",
             "unknown value",
             "invalid character",
+            // For an empty string in place of a number.
+            "unexpected end of JSON input",
         ],
         _ => &["is already set", "unexpected token null"],
     };
