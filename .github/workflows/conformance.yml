@@ -73,8 +73,9 @@ jobs:
       - uses: actions/download-artifact@v4
         with:
           name: amd64
-      # Some tests run the binary as other users, who can't enter the runner's home directory.
+      # Some tests run the binary and Patroni as other users, who can't enter the runner's home.
       - run: |
+          chmod o+x "$HOME"
           sha256sum --check ./*.sha256
           sudo mkdir /opt/sternpost
           sudo tar --extract --file ./*.tar.gz --directory /opt/sternpost --strip-components=1

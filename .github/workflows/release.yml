@@ -10,13 +10,15 @@ permissions:
 jobs:
   version:
     runs-on: ubuntu-24.04
-    timeout-minutes: 5
+    timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - name: Compare the tag with the version
         run: test "$GITHUB_REF_NAME" = "v$(scripts/version.sh)"
+      - uses: ./.github/actions/setup
+      - run: make advisories
 
   conformance:
     needs: version
@@ -38,7 +40,6 @@ jobs:
         with:
           pattern: "{amd64,arm64}"
           merge-multiple: true
-      - run: make advisories chart
       - name: Push one image for both architectures
         env:
           TOKEN: ${{ github.token }}
@@ -51,9 +52,18 @@ jobs:
             docker push "$image-$arch"
           done
           docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
+      # After the image, whose label would call the changed sources dirty.
+      - name: Pack a chart that names this image
+        run: |
+          sed -i -e '/^image:/,/^$/ s|registry: .*|registry: ghcr.io|' \
+            -e "/^image:/,/^$/ s|repository: .*|repository: ${GITHUB_REPOSITORY,,}|" deploy/chart/values.yaml
+          make chart
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
+          is_candidate=false
+          [[ $GITHUB_REF_NAME != *-rc.* ]] || is_candidate=true
           awk -v version="$(scripts/version.sh)" '/^## / { inside = $2 == version; next } inside' CHANGELOG.md |
-            gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file - ./*.tar.gz ./*.sha256 ./*.deb ./*.tgz
+            gh release create "$GITHUB_REF_NAME" --draft --prerelease="$is_candidate" --verify-tag \
+              --notes-file - ./*.tar.gz ./*.sha256 ./*.deb ./*.tgz
