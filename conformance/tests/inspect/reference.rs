@@ -48,3 +48,18 @@ fn read(file: &str) -> String {
     let path = binaries::root().join(file);
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{file}: {error}"))
 }
+
+/// The help is wrapped, which would cut a long example into two commands.
+#[test]
+fn no_example_is_wrapped() {
+    let page = fs::read_to_string(binaries::root().join("docs/reference/commands.md"));
+    let page = page.expect("the page exists").replace("\\\n", "");
+    let sections = Vec::from_iter(page.split("\nExamples:\n").skip(1));
+    assert!(sections.len() > 10, "the examples have another heading");
+    for section in sections {
+        let examples = section.lines().take_while(|it| !it.starts_with("```"));
+        for line in examples.filter(|it| it.starts_with("  ")) {
+            assert!(line.contains("sternpost "), "{line}");
+        }
+    }
+}

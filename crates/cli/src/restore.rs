@@ -38,9 +38,11 @@ use sternpost_storage::Importer;
 #[command(after_help = "\
 Examples:
   {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd
-  {bin} snapshot restore /mnt/m1 /mnt/m2 s3://backups/etcd --raise-revision --name m1 --data-dir /var/lib/etcd
+  {bin} snapshot restore /mnt/m1 /mnt/m2 s3://backups/etcd --raise-revision \\
+    --name m1 --data-dir /var/lib/etcd
   {bin} snapshot restore s3://backups/etcd --name m1 --data-dir /var/lib/etcd
-  {bin} snapshot restore /backups/etcd --at-time 2026-12-24T10:15:00Z --name m1 --data-dir /var/lib/etcd
+  {bin} snapshot restore /backups/etcd --at-time 2026-12-24T10:15:00Z \\
+    --name m1 --data-dir /var/lib/etcd
 
   {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd \\
     --initial-advertise-peer-urls http://10.0.0.1:2380 \\

@@ -25,7 +25,8 @@ use sternpost_proto::mvccpb::KeyValue;
 #[command(after_help = "\
 Examples:
   {bin} backup extract --url /backups/etcd --prefix /registry/deployments/shop/
-  {bin} backup extract --url /backups/etcd --prefix /config/ --at-time 2026-12-24T10:15:00Z --to /tmp/config
+  {bin} backup extract --url /backups/etcd --prefix /config/ \\
+    --at-time 2026-12-24T10:15:00Z --to /tmp/config
   {bin} backup extract s3://backups/etcd --prefix /config/ --into 127.0.0.1:2379 --dry-run=false")]
 pub struct Extract {
     /// Directory or URL of the backups; append the cluster ID if several clusters share it

@@ -71,7 +71,8 @@ pub enum BackupCommand {
 #[command(after_help = "\
 Examples:
   {bin} backup save --url /backups/etcd --compress --endpoints 127.0.0.1:2379
-  {bin} backup save --url s3://backups/etcd --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key")]
+  {bin} backup save --url s3://backups/etcd --endpoints https://10.0.0.1:2379 \\
+    --cacert ca.crt --cert client.crt --key client.key")]
 pub struct Save {
     /// Directory or URL of the backups
     #[arg(long, required = true)]
