@@ -8,6 +8,9 @@ use crate::{
 use bytes::Bytes;
 use sternpost_proto::mvccpb;
 
+/// The memory of an event besides its key and value.
+const EVENT_BYTES: usize = 128;
+
 /// A single change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
@@ -83,6 +86,17 @@ pub struct RevisionEvents {
     pub revision: i64,
     /// The events, sorted by their sub-revision (`revision.sub`).
     pub events: Vec<Event>,
+}
+
+impl RevisionEvents {
+    /// Roughly the memory of the events.
+    pub fn bytes(&self) -> usize {
+        let of_event = |event: &Event| match &event.change {
+            Change::Put { value, .. } => event.key.len() + value.len(),
+            Change::Delete => event.key.len(),
+        };
+        self.events.len() * EVENT_BYTES + self.events.iter().map(of_event).sum::<usize>()
+    }
 }
 
 /// A change to replicated state other than keys.

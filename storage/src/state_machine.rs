@@ -54,6 +54,9 @@ pub struct AppliedBatch {
 /// This limits the memory that a batch uses. The changes of a single entry are never split across
 /// writes.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Once the events of a batch take this much memory, later entries omit theirs. The size of the
+/// requests doesn't limit the events of deletions and of copied values.
+const EVENT_BYTES_MAX: usize = 16 << 20;
 
 /// `dbSize` is measured after this many bytes of writes, or after `dbSize / MEASURE_DIVISOR` bytes
 /// if that is more. This is often enough to enforce a quota as small as a few pages, and costs no
@@ -228,6 +231,7 @@ impl StateMachine {
     fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, Fault> {
         let mut outcomes = std::mem::take(&mut self.incomplete_results);
         outcomes.reserve(entries.len());
+        let mut event_bytes = 0;
         for entry in entries {
             if self
                 .applied()
@@ -239,6 +243,10 @@ impl StateMachine {
             if let Ok(response) = &mut applied.response {
                 self.returned.share(response);
             }
+            if event_bytes >= EVENT_BYTES_MAX {
+                applied.omit_events();
+            }
+            event_bytes += applied.events.as_ref().map_or(0, |it| it.bytes());
             outcomes.push(applied);
             self.writer.state.applied = Some(entry.mark);
             self.record_digest();

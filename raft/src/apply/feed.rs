@@ -20,14 +20,14 @@ use std::{
     task::{Context, Poll, Waker},
 };
 use sternpost_proto::internal::Login;
-use sternpost_storage::{Change, ReadView, RevisionEvents, StateChange};
+use sternpost_storage::{ReadView, RevisionEvents, StateChange};
 use tokio::runtime::{Handle, Id as RuntimeId};
 
 /// The number of chunks by which a slow reader may lag. At the highest write rates there is about
 /// one chunk per millisecond, so the limit allows a lag of about a second.
 const CHUNKS_MAX: usize = 1024;
 
-/// The overhead that is counted for each event and change, in addition to its key and value.
+/// The memory that is counted for each chunk and change.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 
 /// One applied chunk. The store publishes the chunk's view before the chunk enters the feed, so
@@ -45,16 +45,7 @@ pub struct Published {
 
 impl Published {
     fn bytes(&self) -> usize {
-        let events = self.revisions.iter().flat_map(|revision| &revision.events);
-        let events: usize = events
-            .map(|event| {
-                let value = match &event.change {
-                    Change::Put { value, .. } => value.len(),
-                    Change::Delete => 0,
-                };
-                ITEM_OVERHEAD_BYTES + event.key.len() + value
-            })
-            .sum();
+        let events: usize = self.revisions.iter().map(|it| it.bytes()).sum();
         events + (1 + self.changes.len()) * ITEM_OVERHEAD_BYTES
     }
 }

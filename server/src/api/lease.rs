@@ -152,7 +152,7 @@ async fn time_to_live(
     services: Arc<Services>,
     actor: Actor,
     request: pb::LeaseTimeToLiveRequest,
-) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+) -> Result<rpc::Reply<pb::LeaseTimeToLiveResponse>, Status> {
     let id = request.id;
     let mut answer = pb::LeaseTimeToLiveResponse {
         id,
@@ -163,11 +163,12 @@ async fn time_to_live(
         answer.ttl = left_us / 1_000_000;
         answer.granted_ttl = granted_secs;
         if request.keys {
-            answer.keys = services.leases.keys(&actor, id).await?;
+            let buffers = services.reader.encoded_lease(&actor, answer).await?;
+            return Ok(rpc::Reply::Encoded(buffers));
         }
     }
     answer.header = Some(services.member.current_header());
-    Ok(answer)
+    Ok(answer.into())
 }
 
 async fn leases(

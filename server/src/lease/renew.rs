@@ -107,14 +107,11 @@ impl Leases {
         }
     }
 
-    /// The keys that are attached to a lease. The user needs read permission for all of them.
-    pub async fn keys(&self, actor: &Actor, id: i64) -> Result<Vec<Bytes>, ApiError> {
-        let (view, principal) = (self.member.node.reads().view(), actor.principal());
-        let read = move || -> Result<_, ApiError> {
-            principal.check_permission(&view, |rights| rights.read_lease(LeaseId(id)))?;
-            Ok(view.lease_keys(LeaseId(id))?)
-        };
-        self.reader.pool.run(ReadClass::Short, read).await?
+    /// The keys that are attached to a lease, for an etcd member.
+    pub async fn keys(&self, id: i64) -> Result<Vec<Bytes>, ApiError> {
+        let view = self.member.node.reads().view();
+        let read = move || view.lease_keys(LeaseId(id));
+        Ok(self.reader.pool.run(ReadClass::Short, read).await??)
     }
 
     /// The IDs of all leases. The leader sorts them by deadline, and other members sort them by ID.

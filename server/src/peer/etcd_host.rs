@@ -46,7 +46,7 @@ impl Host for EtcdHost {
             granted_ttl,
             // The asking member checks the client's permissions.
             keys: match keys {
-                true => leases.keys(&Actor::System, id).await?,
+                true => leases.keys(id).await?,
                 false => Vec::new(),
             },
         }))

@@ -15,11 +15,11 @@ use bytes::Bytes;
 use prost::Message as _;
 use sternpost_metrics::AdmissionEvent::ResponseQueued;
 use sternpost_proto::{
-    etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request},
+    etcdserverpb::{self as pb, request_op::Request},
     every_operation,
     mvccpb::KeyValue,
 };
-use sternpost_storage::{EncodedResponse, Growth, ReadView};
+use sternpost_storage::ReadView;
 
 /// The values exist twice while the response is encoded.
 const COPIES: usize = 2;
@@ -87,18 +87,8 @@ impl Returned {
         let mut all = self.written_bytes;
         for range in self.ranges {
             if all <= bytes_max && may_range(principal, view, &range).is_ok() {
-                let in_key_order = pb::RangeRequest {
-                    // Sorting by value loads the values.
-                    keys_only: range.keys_only && range.sort_target() != SortTarget::Value,
-                    sort_order: 0,
-                    sort_target: 0,
-                    ..range
-                };
-                let mut answer = EncodedResponse::default();
-                let mut grow = |bytes| Growth::measure_up_to(bytes_max, all + bytes);
                 // The write reports its own errors.
-                let _ = view.encode_range(&in_key_order, &mut answer, &mut grow);
-                all += answer.bytes() + RANGE_BYTES + answer.keys() * KEY_BYTES;
+                all += RANGE_BYTES + view.range_bytes(range, bytes_max - all).unwrap_or(0);
             }
         }
         all

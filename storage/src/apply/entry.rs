@@ -58,6 +58,12 @@ impl Applied {
     pub fn event_count(&self) -> usize {
         self.omitted_events + self.events.as_ref().map_or(0, |it| it.events.len())
     }
+
+    /// Keeps only the number of key changes.
+    pub(crate) fn omit_events(&mut self) {
+        self.omitted_events = self.event_count();
+        self.events = None;
+    }
 }
 
 /// A response without its outer header, which the server adds. As in etcd, the

@@ -95,17 +95,13 @@ fn write(
         Some(old) if request.ignore_lease => old.header.lease,
         _ => request.lease,
     };
-    let value = match &old {
-        Some(old) if request.ignore_value => &old.value,
-        _ => &request.value,
-    };
+    let copied = old.as_ref().filter(|_| request.ignore_value);
+    let value = copied.map_or(&request.value, |old| &old.value);
     size::count(txn.writer(), &request.key, Some(value.len()))?;
-    txn.put(
-        &request.key,
-        value,
-        lease,
-        old.as_ref().map(|old| old.header),
-    );
+    match copied {
+        Some(old) => txn.put_copy(&request.key, value, lease, old.header)?,
+        None => txn.put(&request.key, value, lease, old.as_ref().map(|it| it.header)),
+    }
     let prev_kv = old
         .filter(|_| request.prev_kv && txn.is_awaited)
         .map(|old| key_value(request.key.clone(), &old.header, old.value));

@@ -20,6 +20,8 @@ struct Rows {
     written: BTreeMap<Bytes, Option<Bytes>>,
     /// The first and the last key of each range in which the base is hidden. They don't overlap.
     hidden: BTreeMap<Bytes, Bytes>,
+    /// The keys whose lookups find another row, and the key of that row.
+    aliases: BTreeMap<Bytes, Bytes>,
 }
 
 impl Rows {
@@ -59,12 +61,20 @@ impl Layered {
         hidden.insert(first, last);
     }
 
+    /// Lets lookups of `key` find the row `original`. Its own row then takes no memory, and scans miss it.
+    pub(crate) fn alias(&self, family: Family, key: &[u8], original: &[u8]) {
+        let aliases = &mut self.rows(family).aliases;
+        let original = aliases.get(original).map_or(original, Bytes::as_ref);
+        let original = Bytes::copy_from_slice(original);
+        aliases.insert(Bytes::copy_from_slice(key), original);
+    }
+
     /// Puts or deletes one row.
     pub(crate) fn write_row(&self, row: Operation<'_>) {
         let mut rows = self.rows(row.family);
         if row.value.is_none() && rows.hidden_until(row.key).is_some() {
             rows.written.remove(row.key);
-        } else {
+        } else if !rows.aliases.contains_key(row.key) {
             let value = row.value.map(Bytes::copy_from_slice);
             rows.written.insert(Bytes::copy_from_slice(row.key), value);
         }
@@ -79,6 +89,8 @@ impl Layered {
 impl Read for Layered {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
         let rows = self.rows(family);
+        let original = rows.aliases.get(key).cloned();
+        let key = original.as_deref().unwrap_or(key);
         let written = rows.written.get(key).cloned();
         let written = written.or_else(|| rows.hidden_until(key).map(|_| None));
         drop(rows);

@@ -123,6 +123,7 @@ impl Source<'_> {
         sink: &mut dyn Sink,
     ) -> Result<RangeTail, Fault> {
         let mut kvs = Copies::default();
+        kvs.copier.is_separate = plan.selected().is_some_and(|it| it > PRUNE_KEYS_MIN);
         let (mut kept, mut found, mut exhausted) = (0, 0, true);
         let (mut bytes, mut flow) = (0, ControlFlow::Continue(()));
         self.walk(span, revision, plan.values, &mut |version| {
@@ -197,6 +198,11 @@ fn memory_bytes(kv: &mvccpb::KeyValue) -> usize {
     size_of_val(kv) + kv.key.len() + kv.value.len()
 }
 
+/// See [`Plan::selected`].
+pub(crate) fn selected_by_sorting(request: &pb::RangeRequest) -> Option<usize> {
+    Plan::of(request).selected()
+}
+
 /// How a range request is executed.
 struct Plan {
     filter: Filter,
@@ -245,10 +251,15 @@ impl Plan {
         }
     }
 
+    /// The limit, if all keys must be sorted to find those within it.
+    fn selected(&self) -> Option<usize> {
+        self.limit.filter(|_| self.kept_max.is_none())
+    }
+
     /// Drops keys that can no longer be within the limit, so that a sorted
     /// range with a small limit buffers few keys at a time. `bytes` is the memory of `kvs`.
     fn prune(&self, kvs: &mut Vec<mvccpb::KeyValue>, bytes: &mut usize) {
-        if let (Some(limit), None) = (self.limit, self.kept_max)
+        if let Some(limit) = self.selected()
             && kvs.len() >= limit.saturating_mul(2)
             && (kvs.len() >= PRUNE_KEYS_MIN || *bytes >= PRUNE_BYTES_MIN)
         {
@@ -339,6 +350,9 @@ const BUFFER_BYTES: usize = 32 << 10;
 pub(crate) struct Copier {
     buffer: BytesMut,
     has_allocated: bool,
+    /// Whether each row gets its own buffer. If most rows are dropped, each of the others would keep
+    /// a whole shared one.
+    is_separate: bool,
 }
 
 impl Copier {
@@ -352,8 +366,9 @@ impl Copier {
         if self.buffer.capacity() < bytes {
             // Starts with a small buffer, because most responses are small.
             let first = !std::mem::replace(&mut self.has_allocated, true);
+            let shared = if first { 512 } else { BUFFER_BYTES };
             self.buffer =
-                BytesMut::with_capacity(bytes.max(if first { 512 } else { BUFFER_BYTES }));
+                BytesMut::with_capacity(bytes.max(if self.is_separate { 0 } else { shared }));
         }
         let key = self.take(version.key);
         let value = self.take(value);

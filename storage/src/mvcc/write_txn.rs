@@ -1,7 +1,7 @@
 //! Collects the changes of one log entry. They share a main revision, and get
 //! sub-revisions in the order in which they are made.
 
-mod deletion;
+mod spilling;
 
 use super::{
     count::CountTable, current, digest, digest::DigestRecord, overlay::Pending,
@@ -38,10 +38,12 @@ pub(crate) struct WriteTxn<'w> {
     /// The number of events, including those that are not kept.
     event_count: i64,
     changes: Vec<StateChange>,
-    /// The memory that deletions may still take before they are spilled.
-    deletion_room: usize,
+    /// The memory that deletions and copied values may still take before they are spilled.
+    room: usize,
     /// The first and the last key of each range that was deleted since the last spill.
     emptied: Vec<(Bytes, Bytes)>,
+    /// Each version since the last spill that has the value of an older one, and that older one.
+    copies: Vec<(Revision, Revision)>,
     /// The keys that existed in the prefetched range before this entry. Set by `prefetch`.
     prefetched: Option<PrefetchedKeys>,
     /// See [`crate::Entry::is_awaited`].
@@ -61,8 +63,9 @@ impl<'w> WriteTxn<'w> {
     pub(crate) fn begin(writer: &'w mut Writer) -> Self {
         let begin = writer.state.revision;
         Self {
-            deletion_room: writer.spill_bytes,
+            room: writer.spill_bytes,
             emptied: Vec::new(),
+            copies: Vec::new(),
             writer,
             begin,
             events: Vec::new(),
@@ -75,7 +78,7 @@ impl<'w> WriteTxn<'w> {
 
     /// Prefetches the existing keys from `first` to `last`, both inclusive, for
     /// an entry that is about to look up many keys. Does nothing if the range
-    /// may contain more than `keys_max` keys.
+    /// may contain more than `keys_max` keys, or if they are too long for memory.
     pub(crate) fn prefetch(
         &mut self,
         (first, last): (&Bytes, &Bytes),
@@ -93,13 +96,17 @@ impl<'w> WriteTxn<'w> {
         if counts.count_at_most(span) > keys_max {
             return Ok(());
         }
-        let mut keys = Vec::new();
+        let (mut keys, mut bytes) = (Vec::new(), 0);
         let written = &*self.writer.backend;
         current::walk(written, Some(counts), span, Values::Skip, &mut |version| {
             keys.push(Bytes::copy_from_slice(version.key));
-            Ok(ControlFlow::Continue(()))
+            bytes += version.key.len();
+            Ok(match bytes <= self.writer.spill_bytes {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            })
         })?;
-        self.prefetched = Some(PrefetchedKeys {
+        self.prefetched = (bytes <= self.writer.spill_bytes).then(|| PrefetchedKeys {
             first: first.clone(),
             last: last.clone(),
             keys,
@@ -431,5 +438,9 @@ mod tests {
             let found = txn.prefetched.as_ref().map(|found| found.keys.as_slice());
             assert_eq!(found, expected, "at most {keys_max}");
         }
+        writer.spill_bytes = 1;
+        let mut txn = WriteTxn::begin(&mut writer);
+        txn.prefetch((&keys[0], &keys[2]), 4).unwrap();
+        assert!(txn.prefetched.is_none());
     }
 }

@@ -12,16 +12,18 @@ use crate::{
     cluster::ClusterState,
     error::Fault,
     failpoint,
+    ids::Revision,
     schema::{
         self, Family, corrupt,
         meta::{self, StateRow},
+        rows::log_key,
     },
 };
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The deletions of an entry are spilled to files whenever they take this much memory, which is the
-/// case after about 17,000 keys of 40 bytes.
+/// The deletions and copied values of an entry are spilled to files whenever they take this much
+/// memory, which is the case after about 17,000 keys of 40 bytes.
 const SPILL_BYTES: usize = 8 << 20;
 
 /// The writer's state, including pending changes.
@@ -103,12 +105,21 @@ impl Writer {
     }
 
     /// Moves the pending changes to files, if the engine has any. They stay readable. `emptied` has the
-    /// first and the last key of ranges whose keys were all deleted.
-    pub(crate) fn spill(&mut self, emptied: &[(Bytes, Bytes)]) -> Result<(), Fault> {
+    /// first and the last key of ranges whose keys were all deleted. `copies` has new versions, each
+    /// with an older one of the same value.
+    pub(crate) fn spill(
+        &mut self,
+        emptied: &[(Bytes, Bytes)],
+        copies: &[(Revision, Revision)],
+    ) -> Result<(), Fault> {
         self.begin_spill();
         if let Some(Spill { state, .. }) = &self.spill {
             for (first, last) in emptied {
                 state.hide(Family::Cur, first.clone(), last.clone());
+            }
+            // The rest of the entry takes only the value from such a row.
+            for &(copy, original) in copies {
+                state.alias(Family::Log, &log_key(copy), &log_key(original));
             }
             self.overlay.copy_readable(state);
         }

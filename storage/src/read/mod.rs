@@ -8,6 +8,7 @@ mod digests;
 mod handle;
 mod hash;
 mod history;
+mod range_size;
 mod scrub;
 mod view;
 mod wire;

@@ -27,6 +27,7 @@ use crate::{
     span::KeySpan,
 };
 use bytes::Bytes;
+use std::ops::ControlFlow;
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -399,6 +400,33 @@ impl ReadView {
     /// The keys attached to a lease, sorted.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
         lease::keys(&*self.snapshot, id)
+    }
+
+    /// Whether any key is attached to a lease.
+    pub fn lease_has_keys(&self, id: LeaseId) -> Result<bool, Fault> {
+        let mut has_keys = false;
+        lease::each_key_from(&*self.snapshot, id, &[], &mut |_| {
+            has_keys = true;
+            Ok::<_, Fault>(ControlFlow::Break(()))
+        })?;
+        Ok(has_keys)
+    }
+
+    /// Appends the keys of a lease to a `LeaseTimeToLiveResponse`. `grow` is called as in
+    /// [`Self::encode_range`].
+    pub fn encode_lease_keys(
+        &self,
+        id: LeaseId,
+        answer: &mut EncodedResponse,
+        grow: &mut Grow<'_>,
+    ) -> Result<(), Fault> {
+        lease::each_key_from(&*self.snapshot, id, &[], &mut |key| {
+            answer.put_lease_key(key);
+            Ok(match answer.report(0, grow) {
+                Growth::Keep | Growth::Measure => ControlFlow::Continue(()),
+                Growth::Stop => ControlFlow::Break(()),
+            })
+        })
     }
 
     /// Active alarms, sorted by member and type.

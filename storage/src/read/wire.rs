@@ -32,6 +32,7 @@ const LENGTH_DELIMITED: u32 = 2;
 const KVS: u32 = 2;
 const RESPONSES: u32 = 3;
 const RESPONSE_RANGE: u32 = 1;
+const LEASE_KEYS: u32 = 5;
 
 /// Called with the memory of a long read while it grows. After any answer but [`Growth::Keep`], the
 /// response is incomplete and must be discarded.
@@ -68,7 +69,6 @@ pub struct EncodedResponse {
     /// The total size of `buffers`, including those that were dropped while measuring.
     closed_bytes: usize,
     reported_bytes: usize,
-    keys: usize,
 }
 
 impl EncodedResponse {
@@ -82,11 +82,6 @@ impl EncodedResponse {
     /// The size so far.
     pub fn bytes(&self) -> usize {
         self.closed_bytes + self.open.len()
-    }
-
-    /// The number of keys in a range response, including those that were only measured.
-    pub fn keys(&self) -> usize {
-        self.keys
     }
 
     /// Returns all buffers.
@@ -117,6 +112,11 @@ impl EncodedResponse {
         message
             .encode(buffer)
             .expect("the buffer has enough capacity");
+    }
+
+    /// Appends a key of a `LeaseTimeToLiveResponse`.
+    pub(crate) fn put_lease_key(&mut self, key: &[u8]) {
+        put_bytes(self.reserve(field_len(key.len())), LEASE_KEYS, key);
     }
 
     /// Appends a range response as one operation of a transaction response.
@@ -158,26 +158,15 @@ impl EncodedResponse {
 
 impl Sink for EncodedResponse {
     fn push(&mut self, version: Version<'_>) {
-        let header = version.header;
-        let numbers = [
-            (2, header.create_revision),
-            (3, header.modified.main),
-            (4, header.version),
-        ];
-        let mut length =
-            bytes_len(version.key) + bytes_len(version.value) + number_len(header.lease);
-        for (_, number) in numbers {
-            length += number_len(number);
-        }
+        let length = kv_len(&version);
         let buffer = self.reserve(1 + VARINT_BYTES_MAX + length);
         put_head(buffer, KVS, length);
         put_bytes(buffer, 1, version.key);
-        for (field, number) in numbers {
+        for (field, number) in numbers(&version) {
             put_number(buffer, field, number);
         }
         put_bytes(buffer, 5, version.value);
-        put_number(buffer, 6, header.lease);
-        self.keys += 1;
+        put_number(buffer, 6, version.header.lease);
     }
 }
 
@@ -210,10 +199,30 @@ pub(crate) fn tail(found: RangeTail) -> pb::RangeResponse {
     }
 }
 
+/// The fields of a `KeyValue` between its key and its value.
+fn numbers(Version { header, .. }: &Version<'_>) -> [(u32, i64); 3] {
+    [
+        (2, header.create_revision),
+        (3, header.modified.main),
+        (4, header.version),
+    ]
+}
+
+/// The length of an encoded `KeyValue`.
+pub(super) fn kv_len(version: &Version<'_>) -> usize {
+    let numbers: usize = numbers(version).iter().map(|it| number_len(it.1)).sum();
+    bytes_len(version.key) + numbers + bytes_len(version.value) + number_len(version.header.lease)
+}
+
+/// The length of a field whose content has this length.
+pub(super) fn field_len(length: usize) -> usize {
+    1 + encoded_len_varint(length as u64) + length
+}
+
 fn bytes_len(bytes: &[u8]) -> usize {
     match bytes.len() {
         0 => 0,
-        length => 1 + encoded_len_varint(length as u64) + length,
+        length => field_len(length),
     }
 }
 

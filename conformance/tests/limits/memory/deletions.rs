@@ -8,6 +8,7 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::rss_peak_mib;
+use sternpost_conformance::work::content::{Content, Kind as Values};
 use sternpost_conformance::{size, wait};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use tonic::{Code, Status, Streaming};
@@ -145,6 +146,42 @@ async fn a_large_deletion_is_replayed_after_a_kill() {
     );
     assert_eq!(outcome, size((keys, false), (0, true)));
     assert_within_limit(&target, "watched", began);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn very_long_keys_are_passed_and_deleted() {
+    let target = plan().start();
+    let mut client = target.client().await;
+    let noise = Content {
+        kind: Values::Random,
+        bytes: 40_000,
+        seed: 1,
+    };
+    for number in 0..4900 {
+        let request = pb::PutRequest {
+            key: [&b"m0"[..], &noise.value(number)].concat().into(),
+            ..Default::default()
+        };
+        client.kv.put(request).await.unwrap();
+    }
+    let began = Instant::now();
+    // With so many keys, the transaction first lists the keys between them.
+    let absent = (0..KEYS_PER_TXN).map(|number| pb::RequestOp {
+        request: Some(Request::RequestDeleteRange(pb::DeleteRangeRequest {
+            key: format!("{}{number}", ["a", "z"][number % 2]).into(),
+            ..Default::default()
+        })),
+    });
+    let txn = pb::TxnRequest {
+        success: absent.collect(),
+        ..Default::default()
+    };
+    client.kv.txn(txn).await.unwrap();
+    assert_within_limit(&target, "passed", began);
+    let deletion = tokio::spawn(delete_prefix(client.clone(), "m"));
+    until_empty(&client).await;
+    deletion.abort();
+    assert_within_limit(&target, "deleted", began);
 }
 
 /// A user's quota doesn't show in the free space of the volume.

@@ -1,4 +1,4 @@
-//! The values that writes return count towards `--sternpost-memory-limit`.
+//! The values that writes return or copy count towards `--sternpost-memory-limit`.
 
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -6,7 +6,8 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::rss_peak_mib;
 use sternpost_conformance::wait;
 use sternpost_conformance::work::raw::{RawGrpcClient, framed};
-use sternpost_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
+use sternpost_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 use tonic::Code;
 
 const LIMIT_MIB: f64 = 256.0;
@@ -58,7 +59,16 @@ async fn a_write_whose_reads_can_never_fit_is_refused() {
         sort_target: SortTarget::Value.into(),
         ..range("a", "b")
     });
-    for request in [of_own_put, txn([put("own", 1), sorted])] {
+    kv.txn(txn((0..60).map(|key| put(&format!("0{key}"), 1))))
+        .await
+        .unwrap();
+    let largest_come_last = Request::RequestRange(pb::RangeRequest {
+        sort_order: SortOrder::Descend.into(),
+        limit: 60,
+        ..range("0", "b")
+    });
+    let with_put = |read| txn([put("own", 1), read]);
+    for request in [of_own_put, with_put(sorted), with_put(largest_come_last)] {
         let refused = kv.txn(request).await.unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
     }
@@ -121,4 +131,40 @@ async fn measured_and_unmeasured_responses_do_not_wait_for_each_other() {
         }
     });
     join_all(clients).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_transaction_copies_any_amount_of_values() {
+    let mut target = start();
+    let mut client = target.client().await;
+    let keys = Vec::from_iter((0..128).map(|it| format!("k{it}")));
+    for key in &keys {
+        client.kv.txn(txn([put(key, 1_500_000)])).await.unwrap();
+    }
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 3600 };
+    client.lease.lease_grant(grant).await.unwrap();
+    let attach = |key: String| {
+        Request::RequestPut(pb::PutRequest {
+            key: key.into(),
+            ignore_value: true,
+            lease: 7,
+            ..Default::default()
+        })
+    };
+    client
+        .kv
+        .txn(txn(keys.into_iter().map(attach)))
+        .await
+        .unwrap();
+    let peak = rss_peak_mib(target.pid());
+    assert!(peak < LIMIT_MIB, "{peak} MiB");
+
+    target.kill();
+    target.restart();
+    for key in ["k0", "k127"] {
+        let found = target.client().await.kv.range(range(key, "")).await;
+        let kv = found.unwrap().into_inner().kvs.remove(0);
+        assert_eq!((kv.lease, kv.version), (7, 2));
+        assert!(kv.value == vec![b'v'; 1_500_000]);
+    }
 }

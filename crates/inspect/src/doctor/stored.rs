@@ -49,7 +49,7 @@ impl StoredData {
         }
         let (leases, mut idle_leases) = (view.leases()?, 0);
         for lease in leases.iter().filter(|it| it.ttl_secs >= IDLE_LEASE_SECS) {
-            idle_leases += u64::from(view.lease_keys(lease.id)?.is_empty());
+            idle_leases += u64::from(!view.lease_has_keys(lease.id)?);
         }
         let all = usage.prefixes.first().cloned().unwrap_or_default();
         let quotas = view.limits().quotas();

@@ -14,6 +14,9 @@ use crate::{
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
+/// Longer keys are not kept for the search for gaps.
+const KEY_BYTES_MAX: usize = 64 << 10;
+
 /// The writer's count table, with the blocks that have changed since they were last stored.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
@@ -70,7 +73,7 @@ impl Counts {
         block.0.keys = keys;
         *block.1 = run;
         self.table.total -= 1;
-        if self.deleted.len() < DELETIONS_PER_SEARCH {
+        if self.deleted.len() < DELETIONS_PER_SEARCH && key.len() <= KEY_BYTES_MAX {
             self.deleted.push(Bytes::copy_from_slice(key));
         }
         Ok(())

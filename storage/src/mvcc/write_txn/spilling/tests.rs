@@ -1,4 +1,4 @@
-//! A store that spills its deletions after a few keys, against one that never does.
+//! A store that spills its changes after a few keys, against one that never does.
 
 use crate::{
     Applied, Fault, StateMachine,
@@ -27,6 +27,13 @@ fn key(number: u32) -> String {
 fn put(number: u32, value_bytes: usize, lease: i64) -> pb::RequestOp {
     let request = put_request(&key(number), &"v".repeat(value_bytes), lease);
     op(Request::RequestPut(request))
+}
+
+fn copy(number: u32, lease: i64) -> pb::RequestOp {
+    op(Request::RequestPut(pb::PutRequest {
+        ignore_value: true,
+        ..put_request(&key(number), "", lease)
+    }))
 }
 
 fn grant(id: i64) -> Verb {
@@ -97,6 +104,9 @@ fn verb() -> impl Strategy<Value = Verb> {
     prop_oneof![
         4 => prop::collection::vec(operation(), 1..10).prop_map(txn),
         2 => (1..3i64).prop_map(|lease| txn((0..40).map(|it| put(it, 1, lease * i64::from(it % 2))))),
+        2 => (prop::collection::vec(0..40u32, 1..10), operation()).prop_map(|(numbers, last)| {
+            txn(numbers.into_iter().map(|it| copy(it, 0)).chain([last, range_op("k", "l")]))
+        }),
         1 => (1..3i64).prop_map(grant),
         1 => (1..3i64).prop_map(revoke),
     ]
@@ -110,7 +120,7 @@ proptest! {
         spilled_keys in 1..12usize,
         batches in prop::collection::vec(prop::collection::vec(verb(), 1..4), 1..5),
     ) {
-        let first = vec![grant(1), grant(2), txn((0..40).map(|it| put(it, 1, i64::from(it % 3))))];
+        let first = vec![grant(1), grant(2), txn((0..40).map(|it| put(it, 150 * it as usize, i64::from(it % 3))))];
         compare(spilled_keys, &[vec![first], batches].concat());
     }
 }
@@ -170,4 +180,26 @@ fn a_transaction_reads_its_own_puts_after_a_spill() {
     let large = txn((0..1500).map(|it| put(it, 600, 0)).chain(last));
     let (_, spilled) = compare(4, &[vec![fill], vec![large]]);
     assert_eq!(spilled, 1);
+}
+
+/// The originals are in the engine, in an earlier entry of the batch, and in the same entry.
+#[test]
+fn a_transaction_reads_its_copied_values_after_a_spill() {
+    let fill = |from| txn((from..from + 10).map(|it| put(it, 600 + it as usize, 0)));
+    let copies = (0..20).chain(0..20).map(|it| copy(it, 1));
+    let large = txn(copies.chain([range_op("k", "l")]));
+    let (_, spilled) = compare(4, &[vec![grant(1), fill(0)], vec![fill(10), large]]);
+    assert_eq!(spilled, 1);
+}
+
+#[test]
+fn a_batch_omits_the_events_that_exceed_its_memory() {
+    let mut store = Store::memory();
+    apply(&mut store, &[txn([put(0, 1 << 20, 0)])]);
+    let outcomes = apply(&mut store, &vec![txn([copy(0, 0)]); 20]);
+    let omitted = outcomes
+        .iter()
+        .map(|it| (it.events.is_none(), it.omitted_events));
+    let expected = [vec![(false, 0); 16], vec![(true, 1); 4]].concat();
+    assert_eq!(Vec::from_iter(omitted), expected);
 }

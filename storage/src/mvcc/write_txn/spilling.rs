@@ -1,6 +1,6 @@
-//! Deletes any number of keys in bounded memory (ADR 0046).
+//! Deletes or copies any number of keys in bounded memory (ADR 0046).
 //!
-//! The keys are read and deleted in parts. After each full part, the writer spills the pending changes
+//! The keys are read and changed in parts. After each full part, the writer spills the pending changes
 //! to files. The entry then keeps no events, and watchers read them from the history.
 
 use super::WriteTxn;
@@ -13,7 +13,7 @@ use crate::{
         visit::{Values, Version},
     },
     read::DELETION_COPIES,
-    schema::{Family, corrupt, meta},
+    schema::{Family, corrupt, meta, rows::Header},
     span::KeySpan,
 };
 use bytes::Bytes;
@@ -21,6 +21,8 @@ use std::ops::ControlFlow;
 
 /// The memory of a pending row besides its key, with its share of the event.
 const ROW_BYTES: usize = 80;
+/// A pending value is in its row and in its event.
+const VALUE_COPIES: usize = 2;
 
 impl WriteTxn<'_> {
     /// Deletes the keys of a range in key order, and returns their number. Each version is passed to
@@ -33,8 +35,9 @@ impl WriteTxn<'_> {
         mut found: impl FnMut(&Bytes, &Version<'_>),
     ) -> Result<i64, Fault> {
         let (mut from, count_before) = (key.clone(), self.event_count);
+        let mut part_end: Option<Bytes> = None;
         loop {
-            let (mut part, mut room) = (Vec::new(), self.deletion_room);
+            let (mut part, mut room) = (Vec::new(), self.room);
             let (span, counts) = (KeySpan::new(&from, range_end), Some(self.counts()));
             current::walk(&self.pending(), counts, span, values, &mut |version| {
                 let key = Bytes::copy_from_slice(version.key);
@@ -49,11 +52,14 @@ impl WriteTxn<'_> {
             if let (KeySpan::Range { .. }, Some((first, _)), Some((last, _))) =
                 (span, part.first(), part.last())
             {
-                self.emptied.push((first.clone(), last.clone()));
-                self.deletion_room = room;
+                // The parts overlap, so that they are remembered as one range.
+                let first = part_end
+                    .replace(last.clone())
+                    .unwrap_or_else(|| first.clone());
+                self.emptied.push((first, last.clone()));
+                self.room = room;
                 if room == 0 {
-                    self.writer.spill(&std::mem::take(&mut self.emptied))?;
-                    self.begin_part();
+                    self.spill()?;
                     from = after(last);
                     continue;
                 }
@@ -66,7 +72,7 @@ impl WriteTxn<'_> {
     pub(crate) fn delete_attached(&mut self, id: LeaseId) -> Result<(), Fault> {
         let mut from = Bytes::new();
         loop {
-            let (mut part, mut room) = (Vec::new(), self.deletion_room);
+            let (mut part, mut room) = (Vec::new(), self.room);
             lease::each_key_from(&self.pending(), id, &from, &mut |key| {
                 part.push(Bytes::copy_from_slice(key));
                 Ok::<_, Fault>(take_room(&mut room, key))
@@ -93,8 +99,35 @@ impl WriteTxn<'_> {
         }
     }
 
+    /// Like [`Self::put`], for the value of the version `old`.
+    pub(crate) fn put_copy(
+        &mut self,
+        key: &Bytes,
+        value: &Bytes,
+        lease: i64,
+        old: Header,
+    ) -> Result<(), Fault> {
+        // Before the put, so that a single one never waits for files.
+        if self.room == 0 {
+            self.spill()?;
+        }
+        self.copies.push((self.next_revision(), old.modified));
+        self.put(key, value, lease, Some(old));
+        let bytes = rows_bytes(key) + VALUE_COPIES * value.len();
+        self.room = self.room.saturating_sub(bytes);
+        Ok(())
+    }
+
+    fn spill(&mut self) -> Result<(), Fault> {
+        self.writer.spill(&self.emptied, &self.copies)?;
+        self.emptied.clear();
+        self.copies.clear();
+        self.begin_part();
+        Ok(())
+    }
+
     fn begin_part(&mut self) {
-        self.deletion_room = self.writer.spill_bytes;
+        self.room = self.writer.spill_bytes;
         if self.writer.has_spilled() {
             self.events = Vec::new();
             // The list lacks the new keys of this entry, which have left the overlay.
@@ -103,9 +136,14 @@ impl WriteTxn<'_> {
     }
 }
 
+/// The memory of the pending rows of a key, without its value.
+fn rows_bytes(key: &[u8]) -> usize {
+    DELETION_COPIES as usize * (key.len() + ROW_BYTES)
+}
+
 /// Subtracts the memory for the deletion of a key. Breaks if none is left.
 fn take_room(room: &mut usize, key: &[u8]) -> ControlFlow<()> {
-    *room = room.saturating_sub(DELETION_COPIES as usize * (key.len() + ROW_BYTES));
+    *room = room.saturating_sub(rows_bytes(key));
     match room {
         0 => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
