@@ -41,6 +41,8 @@ fn classify(mut text: String) -> Fault {
         if let Some((what, list)) = text.split_once(MANIFEST_HINT.0) {
             let list = list.trim_end().trim_end_matches(MANIFEST_HINT.1);
             text = match what.contains(".sst") {
+                // A manifest whose end is damaged lists files that were deleted later.
+                true if what.contains(NO_FILE) => format!("{what}, although {list} lists it"),
                 true => what.to_owned(),
                 false if what.contains(TABLE_PROPERTIES) => {
                     format!("{what}, in one of the .sst files that {list} lists")
@@ -120,6 +122,18 @@ mod tests {
         assert!(message.contains(expected), "{message}");
         let message = classify(text.replace("checksum mismatch", TABLE_PROPERTIES)).to_string();
         assert!(message.contains("in one of the .sst files"), "{message}");
+    }
+
+    #[test]
+    fn a_missing_table_names_the_manifest_too() {
+        let text = format!(
+            "Corruption: {NO_FILE}: /d/000128.sst  The file /d/MANIFEST-000135 may be corrupted."
+        );
+        let message = classify(text).to_string();
+        assert!(
+            message.contains("/d/000128.sst, although /d/MANIFEST-000135 lists it"),
+            "{message}"
+        );
     }
 
     #[test]
