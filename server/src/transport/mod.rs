@@ -59,6 +59,9 @@ use worker::{Accepted, Worker};
 
 /// Minimum number of RPC threads, even on one core: a slow connection must not block all others.
 const WORKERS_MIN: usize = 2;
+/// A small memory limit allows fewer RPC threads than there are cores, because the allocator keeps
+/// about a megabyte for each of them.
+const POOL_BYTES_PER_WORKER: usize = 16 << 20;
 
 /// How often `drain` checks whether all connections are closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -78,7 +81,8 @@ impl Transport {
     pub fn start(limits: Limits, pool: Arc<MemoryPool>) -> std::io::Result<Self> {
         let (stopping, killed) = (CancellationToken::new(), CancellationToken::new());
         let cores = thread::available_parallelism().map_or(WORKERS_MIN, usize::from);
-        let count = cores.min(descriptors::threads_max()).max(WORKERS_MIN);
+        let count_max = descriptors::threads_max().min(pool.size() / POOL_BYTES_PER_WORKER);
+        let count = cores.min(count_max).max(WORKERS_MIN);
         let (mut workers, mut threads) = (Vec::new(), Vec::new());
         for number in 0..count {
             let ends = (stopping.clone(), killed.clone());

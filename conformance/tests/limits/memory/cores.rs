@@ -66,7 +66,7 @@ async fn previous_bytes(mut stream: Streaming<pb::WatchResponse>) -> usize {
 async fn watchers_on_many_threads_share_the_previous_values_of_a_deletion() {
     let cores = ManyCores::build();
     let plan = Plan::new(Kind::Sternpost).without_fsync();
-    let plan = plan.flag("--sternpost-memory-limit=256MiB");
+    let plan = plan.flag("--sternpost-memory-limit=1GiB");
     let target = plan.environment(cores.environment()).start();
     if rpc_threads(target.pid()) < CORES {
         return skip("a CPU quota limits the server's threads");
@@ -83,4 +83,13 @@ async fn watchers_on_many_threads_share_the_previous_values_of_a_deletion() {
     let peak = rss_peak_mib(target.pid());
     println!("{peak:.0} MiB");
     assert!(peak < 256.0, "{peak:.0} MiB");
+}
+
+#[test]
+fn a_small_limit_allows_fewer_threads_than_cores() {
+    let cores = ManyCores::build();
+    let plan = Plan::new(Kind::Sternpost).flag("--sternpost-memory-limit=256MiB");
+    let target = plan.environment(cores.environment()).start();
+    let threads = rpc_threads(target.pid());
+    assert!((2..=8).contains(&threads), "{threads}");
 }
