@@ -269,7 +269,8 @@ fn a_new_etcd_on_the_same_directory_replaces_nothing() {
 #[test]
 fn three_members_switch_between_servers_under_load() {
     let seed = seed(SEED);
-    let plan = Plan::new(Kind::Sternpost, 3).flag("--snapshot-count=100");
+    // etcd starts first, and can't use the root of a volume for its log.
+    let plan = Plan::new(Kind::Etcd, 3).flag("--snapshot-count=100");
     let mut cluster = plan.inside(&Environment::of_run(seed)).prepare();
     cluster.alternate_servers(TIMES, seed);
 }
