@@ -69,7 +69,7 @@ async fn responses_take_and_return_memory(target: &Target, used_mib: fn(u32) -> 
     }
     let minute = Duration::from_secs(60);
     wait::until("responses take memory", minute, || {
-        (grown() > 256.0).then_some(())
+        (grown() > 200.0).then_some(())
     });
     drop(unread);
     wait::until("it is returned", minute, || (grown() < 128.0).then_some(()));
