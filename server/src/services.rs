@@ -216,8 +216,8 @@ impl Services {
         });
     }
 
-    /// Waits until the cluster has stored this member's name and URLs. The member serves clients
-    /// only after that.
+    /// Waits until the cluster has stored this member's name and URLs, and has given it its vote if
+    /// it was added as a voter. The member serves clients only after that.
     pub async fn wait_published(&self) {
         self.published.cancelled().await;
     }

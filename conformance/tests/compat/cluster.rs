@@ -394,6 +394,31 @@ async fn a_learner_is_promoted_automatically() {
     cluster.wait_equal().await;
 }
 
+/// A script that grows a restored cluster relies on each new member as soon as that is healthy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn added_voters_vote_once_they_are_healthy() {
+    for &kind in size(&[Kind::Sternpost][..], &[Kind::Sternpost, Kind::Etcd]) {
+        let plan = Plan::new(kind, 1).flag("--strict-reconfig-check=false");
+        let mut cluster = plan.without_fsync().start();
+        for nth in 1..3 {
+            let addition = pb::MemberAddRequest {
+                peer_ur_ls: vec![cluster.urls(nth).0],
+                is_learner: false,
+            };
+            let added = cluster.client(0).cluster.member_add(addition).await;
+            added.expect("all members run");
+            cluster.join().await;
+            cluster.spawn(nth);
+            cluster.wait_healthy(nth);
+        }
+        cluster.kill(0);
+        wait::until_async("the added members serve", HEALED_WITHIN, || async {
+            put(&cluster.client(1), "without the first").await.ok()
+        })
+        .await;
+    }
+}
+
 /// etcd accepts a membership change once all members have been connected for five seconds. Scripts
 /// therefore wait that long and don't retry. The change must succeed five seconds after a cluster
 /// start, and five seconds after the restart of a member. The leader probes its peers regularly,

@@ -5,6 +5,7 @@
 use super::change::{Change, Membership};
 use crate::member::Member;
 use std::{sync::Arc, time::Duration};
+use sternpost_raft::Progress;
 use tokio::time::MissedTickBehavior;
 
 /// How often the leader checks for learners that have caught up.
@@ -42,8 +43,36 @@ fn ready(member: &Member) -> Vec<u64> {
     if waiting.is_empty() {
         return waiting;
     }
-    let progress = member.node.progress();
-    let mut ready = waiting;
-    ready.retain(|id| progress.has_caught_up(*id));
-    ready
+    in_order_of_promotion(waiting, &member.node.progress())
+}
+
+/// The members that have caught up. The one that answered last comes first: promoting a member that
+/// has just died could end the quorum that the others' promotion needs.
+fn in_order_of_promotion(mut waiting: Vec<u64>, progress: &Progress) -> Vec<u64> {
+    waiting.retain(|id| progress.has_caught_up(*id));
+    waiting.sort_by_key(|id| {
+        let heard_ago = progress.members.get(id).and_then(|it| it.heard_ago);
+        heard_ago.unwrap_or(Duration::MAX)
+    });
+    waiting
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sternpost_raft::MemberProgress;
+
+    #[test]
+    fn silent_members_are_promoted_last() {
+        let heard = |millis: Option<u64>| MemberProgress {
+            heard_ago: millis.map(Duration::from_millis),
+            ..MemberProgress::default()
+        };
+        let members = [(1, None), (2, Some(600)), (3, Some(20))];
+        let progress = Progress {
+            last_index: 0,
+            members: members.map(|(id, millis)| (id, heard(millis))).into(),
+        };
+        assert_eq!(in_order_of_promotion(vec![1, 2, 3], &progress), [3, 2, 1]);
+    }
 }

@@ -23,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The pause after a failed attempt.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a member that was added as a voter checks whether it has its vote.
+const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const NO_QUORUM: &str = "clients are served once a majority of the voters runs; if it is lost for good, stop all members \
     and run `sternpost check DATA-DIR`";
 
@@ -38,8 +40,26 @@ pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: Cancel
         );
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+    wait_for_vote(&reader.member).await;
     published.cancel();
     version::decide(&proposer).await;
+}
+
+/// A member that was added as a voter is listed as one, but may not be promoted yet. It must not
+/// look healthy until then, because operators go on to stop another member.
+async fn wait_for_vote(member: &Member) {
+    let own = MemberId(member.identity.member_id);
+    let is_joining = || {
+        let view = member.node.reads().view();
+        let mut members = view.members().iter();
+        members.any(|(id, record)| *id == own && record.is_joining)
+    };
+    if is_joining() {
+        tracing::info!("clients are served once the leader has given this member its vote");
+    }
+    while is_joining() {
+        tokio::time::sleep(VOTE_POLL_INTERVAL).await;
+    }
 }
 
 async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiError> {
