@@ -9,10 +9,11 @@ use sternpost_conformance::cluster::failover::FailoverTimes;
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
 use sternpost_conformance::environment::{Condition, Environment};
 use sternpost_conformance::network::{Network, links::Rule};
+use sternpost_conformance::port::ReservedPort;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_conformance::work::fill::fill;
-use sternpost_conformance::{seed, size};
+use sternpost_conformance::{http, seed, size};
 use sternpost_proto::etcdserverpb as pb;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Status, Streaming};
@@ -394,22 +395,53 @@ async fn a_learner_is_promoted_automatically() {
     cluster.wait_equal().await;
 }
 
-/// A script that grows a restored cluster relies on each new member as soon as that is healthy.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn added_voters_vote_once_they_are_healthy() {
+/// How a script learns that a new member has started.
+#[derive(Clone, Copy, Debug)]
+enum Sign {
+    Health,
+    OnMetricsUrl(&'static str),
+    MemberList,
+}
+
+/// Adds a voter, starts it, and waits for the sign.
+async fn grow(cluster: &mut Cluster, nth: usize, sign: Sign) {
+    let addition = pb::MemberAddRequest {
+        peer_ur_ls: vec![cluster.urls(nth).0],
+        is_learner: false,
+    };
+    let added = cluster.client(0).cluster.member_add(addition).await;
+    added.expect("all members run");
+    cluster.join().await;
+    let port = ReservedPort::on("127.0.0.1");
+    let metrics_url = format!("http://{}", port.endpoint()).into();
+    cluster.set_environment(nth, vec![("ETCD_LISTEN_METRICS_URLS".into(), metrics_url)]);
+    cluster.spawn(nth);
+    let is_shown = || async {
+        match sign {
+            Sign::Health => cluster.member(nth).is_healthy(),
+            Sign::OnMetricsUrl(page) => {
+                http::get(&port.endpoint(), page).is_ok_and(|it| it.status == 200)
+            }
+            Sign::MemberList => {
+                let request = pb::MemberListRequest { linearizable: true };
+                let list = cluster.client(0).cluster.member_list(request).await;
+                list.is_ok_and(|it| it.get_ref().members.iter().all(|it| !it.name.is_empty()))
+            }
+        }
+    };
+    wait::until_async(&format!("{sign:?}"), VOTES_WITHIN, || async {
+        is_shown().await.then_some(())
+    })
+    .await;
+}
+
+/// A script that grows a restored cluster relies on each new member as soon as that has started.
+async fn added_voters_vote_once_they_show(sign: Sign) {
     for &kind in size(&[Kind::Sternpost][..], &[Kind::Sternpost, Kind::Etcd]) {
         let plan = Plan::new(kind, 1).flag("--strict-reconfig-check=false");
         let mut cluster = plan.without_fsync().start();
         for nth in 1..3 {
-            let addition = pb::MemberAddRequest {
-                peer_ur_ls: vec![cluster.urls(nth).0],
-                is_learner: false,
-            };
-            let added = cluster.client(0).cluster.member_add(addition).await;
-            added.expect("all members run");
-            cluster.join().await;
-            cluster.spawn(nth);
-            cluster.wait_healthy(nth);
+            grow(&mut cluster, nth, sign).await;
         }
         cluster.kill(0);
         wait::until_async("the added members serve", HEALED_WITHIN, || async {
@@ -417,6 +449,23 @@ async fn added_voters_vote_once_they_are_healthy() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn added_voters_vote_once_they_are_healthy() {
+    added_voters_vote_once_they_show(Sign::Health).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn added_voters_vote_once_their_metrics_url_is_healthy() {
+    for page in ["/health", "/readyz"] {
+        added_voters_vote_once_they_show(Sign::OnMetricsUrl(page)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn added_voters_vote_once_they_are_listed_as_started() {
+    added_voters_vote_once_they_show(Sign::MemberList).await;
 }
 
 /// etcd accepts a membership change once all members have been connected for five seconds. Scripts

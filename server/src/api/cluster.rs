@@ -95,14 +95,18 @@ async fn add_member(
     })
 }
 
+/// A member that was added as a voter is listed as unstarted until it has its vote and serves clients.
 fn members(services: &Services) -> Vec<pb::Member> {
     let view = services.member.node.reads().view();
-    let members = view.members().iter().map(|(id, record)| pb::Member {
-        id: id.0,
-        name: record.name.clone(),
-        peer_ur_ls: record.peer_urls.clone(),
-        client_ur_ls: record.client_urls.clone(),
-        is_learner: record.is_learner,
+    let members = view.members().iter().map(|(id, record)| {
+        let started = Some(record).filter(|it| !it.is_joining);
+        pb::Member {
+            id: id.0,
+            name: started.map(|it| it.name.clone()).unwrap_or_default(),
+            peer_ur_ls: record.peer_urls.clone(),
+            client_ur_ls: started.map(|it| it.client_urls.clone()).unwrap_or_default(),
+            is_learner: record.is_learner,
+        }
     });
     members.collect()
 }

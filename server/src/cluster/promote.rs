@@ -5,11 +5,13 @@
 use super::change::{Change, Membership};
 use crate::member::Member;
 use std::{sync::Arc, time::Duration};
+use sternpost_proto::internal::MemberRecord;
 use sternpost_raft::Progress;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 /// How often the leader checks for learners that have caught up.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Promotes learners while this member leads, until the server stops.
 pub async fn run(membership: Arc<Membership>) {
@@ -22,6 +24,10 @@ pub async fn run(membership: Arc<Membership>) {
             continue;
         }
         for id in ready(member) {
+            let patience = 2 * member.config.election_timeout;
+            if !answers(|| member.node.progress(), id, patience).await {
+                continue;
+            }
             let promoted = membership.change_as_leader(&Change::Promote { id }).await;
             if let Err(error) = promoted {
                 let waiting = format!("{id:x}");
@@ -37,24 +43,31 @@ fn ready(member: &Member) -> Vec<u64> {
     let learners_too = member.config.sternpost_promote_learners;
     let waiting = view.members().iter().filter(|(_, record)| {
         let waits = record.is_joining || learners_too && record.is_learner;
-        waits && !record.name.is_empty()
+        waits && has_started(record)
     });
-    let waiting: Vec<u64> = waiting.map(|(id, _)| id.0).collect();
-    if waiting.is_empty() {
-        return waiting;
-    }
-    in_order_of_promotion(waiting, &member.node.progress())
+    let mut waiting: Vec<u64> = waiting.map(|(id, _)| id.0).collect();
+    waiting.retain(|id| member.node.progress().has_caught_up(*id));
+    waiting
 }
 
-/// The members that have caught up. The one that answered last comes first: promoting a member that
-/// has just died could end the quorum that the others' promotion needs.
-fn in_order_of_promotion(mut waiting: Vec<u64>, progress: &Progress) -> Vec<u64> {
-    waiting.retain(|id| progress.has_caught_up(*id));
-    waiting.sort_by_key(|id| {
-        let heard_ago = progress.members.get(id).and_then(|it| it.heard_ago);
-        heard_ago.unwrap_or(Duration::MAX)
-    });
-    waiting
+/// A member's name may be empty.
+fn has_started(record: &MemberRecord) -> bool {
+    !record.name.is_empty() || !record.client_urls.is_empty()
+}
+
+/// Whether a member answers a heartbeat that is sent from now on. The promotion of one that has just
+/// died could end the quorum.
+async fn answers(progress: impl Fn() -> Progress, id: u64, patience: Duration) -> bool {
+    let begun = Instant::now();
+    while begun.elapsed() < patience {
+        tokio::time::sleep(ANSWER_POLL_INTERVAL).await;
+        let waited = begun.elapsed();
+        let heard_ago = progress().members.get(&id).and_then(|it| it.heard_ago);
+        if heard_ago.is_some_and(|ago| ago <= waited) {
+            return true;
+        }
+    }
+    false
 }
 
 #[cfg(test)]
@@ -62,17 +75,30 @@ mod tests {
     use super::*;
     use sternpost_raft::MemberProgress;
 
+    #[tokio::test(start_paused = true)]
+    async fn only_an_answer_to_a_new_heartbeat_counts() {
+        let heard = |heard_ago| {
+            let member = MemberProgress {
+                heard_ago,
+                ..MemberProgress::default()
+            };
+            Progress {
+                last_index: 0,
+                members: [(1, member)].into(),
+            }
+        };
+        let (lag, patience) = (Duration::from_millis(150), Duration::from_secs(1));
+        assert!(answers(|| heard(Some(lag)), 1, patience).await);
+        assert!(!answers(|| heard(None), 1, patience).await);
+        let died = Instant::now() - Duration::from_millis(1);
+        assert!(!answers(|| heard(Some(died.elapsed())), 1, patience).await);
+    }
+
     #[test]
-    fn silent_members_are_promoted_last() {
-        let heard = |millis: Option<u64>| MemberProgress {
-            heard_ago: millis.map(Duration::from_millis),
-            ..MemberProgress::default()
-        };
-        let members = [(1, None), (2, Some(600)), (3, Some(20))];
-        let progress = Progress {
-            last_index: 0,
-            members: members.map(|(id, millis)| (id, heard(millis))).into(),
-        };
-        assert_eq!(in_order_of_promotion(vec![1, 2, 3], &progress), [3, 2, 1]);
+    fn a_member_without_a_name_can_have_started() {
+        let mut record = MemberRecord::default();
+        assert!(!has_started(&record));
+        record.client_urls.push("http://m:2379".to_owned());
+        assert!(has_started(&record));
     }
 }

@@ -19,6 +19,7 @@ use sternpost_proto::internal::{
 };
 use sternpost_raft::MembershipChange;
 use sternpost_storage::{MemberId, StatePoint};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// The pause after a failed attempt.
@@ -48,17 +49,19 @@ pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: Cancel
 /// A member that was added as a voter is listed as one, but may not be promoted yet. It must not
 /// look healthy until then, because operators go on to stop another member.
 async fn wait_for_vote(member: &Member) {
-    let own = MemberId(member.identity.member_id);
-    let is_joining = || {
-        let view = member.node.reads().view();
-        let mut members = view.members().iter();
-        members.any(|(id, record)| *id == own && record.is_joining)
-    };
-    if is_joining() {
+    if member.is_joining() {
         tracing::info!("clients are served once the leader has given this member its vote");
     }
-    while is_joining() {
-        tokio::time::sleep(VOTE_POLL_INTERVAL).await;
+    let has_vote = || async {
+        while member.is_joining() {
+            tokio::time::sleep(VOTE_POLL_INTERVAL).await;
+        }
+    };
+    while timeout(member.config.request_timeout(), has_vote())
+        .await
+        .is_err()
+    {
+        tracing::warn!(advice = NO_QUORUM, "this member has no vote yet");
     }
 }
 

@@ -268,6 +268,8 @@ async fn linearizable(member: &Member) -> Result<(), String> {
         biased;
         why = until_stuck(member) => Err(format!("this member can't write: {why}")),
         read = read => match read {
+            // After the read, which makes the list of members current.
+            Ok(Ok(())) if member.is_joining() => Err("this member has no vote yet".to_owned()),
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(ApiError::from(error).text().to_owned()),
             Err(_) => Err(ApiError::Timeout.text().to_owned()),

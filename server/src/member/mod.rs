@@ -153,6 +153,13 @@ impl Member {
         others.map(|it| it.id).collect()
     }
 
+    /// Whether this member was added as a voter, but has no vote yet.
+    pub fn is_joining(&self) -> bool {
+        let view = self.node.reads().view();
+        let mut members = view.members().iter();
+        members.any(|(id, record)| id.0 == self.identity.member_id && record.is_joining)
+    }
+
     /// Has the other voters probed. Returns the first answers that meet a condition, if they are a
     /// quorum.
     pub async fn other_quorum(
