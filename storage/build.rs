@@ -1,8 +1,9 @@
 //! Compiles the rate limiter, the listeners and the functions that RocksDB's C interface lacks.
 
-const SOURCES: [&str; 4] = [
+const SOURCES: [&str; 5] = [
     "src/backend/checksums.cc",
     "src/backend/disk_rate.cc",
+    "src/backend/long_keys.cc",
     "src/backend/rocks/files.cc",
     "src/backend/rocks/incomplete_blobs.cc",
 ];

@@ -49,7 +49,7 @@ mod volume;
 
 pub use apply::{Applied, Entry, EntryPayload, Response};
 pub use auth::{AuthInfo, AuthStore, Rights};
-pub use backend::{CacheUse, DiskPace, DiskUse, FlushPace, Job, read_on_threads};
+pub use backend::{CacheUse, DiskPace, DiskUse, FlushPace, Job, long_key_cost, read_on_threads};
 pub use error::{Fault, ReadError, Rejection};
 pub use etcd_rules::EtcdMembers;
 pub use event::{Change, Event, RevisionEvents, StateChange};

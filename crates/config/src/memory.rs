@@ -31,6 +31,9 @@ pub struct MemoryShares {
     pub writes: u64,
     /// The largest decoded transaction. All members have to apply it, outside their pools.
     pub transaction: u64,
+    /// The first and last keys of the store's files. RocksDB has several copies of them, and the deletion
+    /// and compaction of the keys add more files for a while.
+    pub file_keys: u64,
 }
 
 impl MemoryShares {
@@ -47,6 +50,7 @@ impl MemoryShares {
             pool: ((limit - PROGRAM - cache * 5 / 3 - values) / 4 * 3).min(POOL_MAX),
             writes: limit / 32,
             transaction: (limit / 8).min(1024 * MIB),
+            file_keys: limit / 32,
         }
     }
 }

@@ -19,7 +19,7 @@ use sternpost_proto::{
         AuthChange, Login, UserAdd, UserChangePassword, auth_change::Change, command::Verb,
     },
 };
-use sternpost_storage::{ReadView, Rejection, Rights};
+use sternpost_storage::{ReadView, Rejection, Rights, long_key_cost};
 use tonic::Status;
 
 #[tonic::async_trait]
@@ -149,6 +149,12 @@ type Header = Option<pb::ResponseHeader>;
 /// Proposes a change of users or roles. The caller's permission is checked when the change is
 /// applied.
 async fn change(services: &Services, actor: &Actor, change: Change) -> Result<Header, ApiError> {
+    let key_cost = match &change {
+        Change::UserAdd(user) => long_key_cost(user.name.len()),
+        Change::RoleAdd(role) => long_key_cost(role.name.len()),
+        _ => 0,
+    };
+    let _pending = services.writes.admit_keys(actor, key_cost).await?;
     let change = Some(change);
     let proposed = services
         .proposer

@@ -14,6 +14,7 @@ use sternpost_proto::{
 use sternpost_storage::{
     ReadError, ReadHandle, Rejection, feature_level,
     limits::{RULES_MAX, has_expired, quota_prefixes},
+    long_key_cost,
 };
 use tokio::time::Instant;
 use tonic::Status;
@@ -56,6 +57,8 @@ pub async fn change(
     let [removed, set] = rules::resolve(&request, &rules, unix_millis)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     wait_for_level(member, rules::level_for(&set, &removed, &rules)).await?;
+    let key_cost = set.iter().map(|it| long_key_cost(it.prefix.len())).sum();
+    let _pending = services.writes.admit_keys(&actor, key_cost).await?;
     let change = LimitChange {
         removed,
         set,

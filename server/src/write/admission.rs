@@ -7,8 +7,15 @@
 //! 3. memory for its response (`read/of_write.rs`);
 //! 4. a slot in the queue of writes. The proposal keeps it until it is applied, even if the client
 //!    has gone.
+//!
+//! A put of a long key is then refused if the store has no memory for it (`long_keys.rs`).
 
-use super::{demand::Demand, propose::Outcome, quota::Quota};
+use super::{
+    demand::Demand,
+    long_keys::{LongKeys, Pending},
+    propose::Outcome,
+    quota::Quota,
+};
 use crate::{
     actor::Actor,
     admission::{CALL_COST, FairQueue, Flow, ROW_COST, Slot, Window},
@@ -38,6 +45,7 @@ pub struct WriteAdmission {
     /// Keeps the store below its quota, and within its volume.
     pub quota: Quota,
     writes: Arc<FairQueue>,
+    long_keys: LongKeys,
 }
 
 /// What an admitted write holds.
@@ -49,6 +57,7 @@ pub struct Ticket<'a> {
     write: Option<Arc<Slot>>,
     space: Option<Admitted<'a>>,
     memory: Option<ResponseMemory>,
+    long_keys: Option<Pending<'a>>,
 }
 
 impl WriteAdmission {
@@ -57,6 +66,7 @@ impl WriteAdmission {
         let weight_max = WRITES_MAX.min(reader.member.config.memory().writes);
         Self {
             writes: FairQueue::new(Window::between(WRITES_MIN, weight_max)),
+            long_keys: LongKeys::default(),
             reader,
             quota,
         }
@@ -91,6 +101,7 @@ impl WriteAdmission {
             write: None,
             space,
             memory,
+            long_keys: None,
         };
         if demand.charges.is_empty() {
             ticket.write = self.writes.try_enter(demand.weight).map(Arc::new);
@@ -102,7 +113,24 @@ impl WriteAdmission {
             // Boxed, so that this case doesn't enlarge the future of every request.
             Box::pin(ticket.wait(flow, demand.weight)).await?;
         }
+        ticket.long_keys = self.admit_keys(actor, demand.key_cost).await?;
         Ok(ticket)
+    }
+
+    /// Admits keys of the store with this [`sternpost_storage::long_key_cost`]. Names of users and
+    /// roles are such keys too, as are the prefixes of quotas.
+    pub async fn admit_keys(
+        &self,
+        actor: &Actor,
+        cost: u64,
+    ) -> Result<Option<Pending<'_>>, ApiError> {
+        if cost == 0 {
+            return Ok(None);
+        }
+        let flow = Flow::of(&self.reader.member, actor, b"");
+        Box::pin(self.long_keys.admit(&self.reader, flow, cost))
+            .await
+            .map(Some)
     }
 }
 
@@ -145,6 +173,7 @@ impl Ticket<'_> {
         }
         self.write.take().inspect(|slot| slot.complete());
         self.space = None;
+        self.long_keys = None;
         if let Response::OverQuota(rule) = &outcome.response {
             AdmissionEvent::QuotaRefused.count();
             return Err(quota_exceeded(rule));

@@ -14,6 +14,7 @@ use sternpost_proto::{
     every_operation,
     sternpostpb::limit_rule::Kind,
 };
+use sternpost_storage::long_key_cost;
 
 /// The input of [`super::admission::WriteAdmission::admit`].
 #[derive(Default)]
@@ -24,6 +25,8 @@ pub struct Demand {
     pub(super) weight: u64,
     /// By how much it may enlarge the store.
     pub(super) growth: u64,
+    /// The memory that its long keys will take in the store.
+    pub(super) key_cost: u64,
     pub(super) charges: Charges,
     pub(super) footprint: Footprint,
     pub(super) returned: Returned,
@@ -37,6 +40,7 @@ impl Demand {
             key: put.key.clone(),
             weight: CALL_COST + growth,
             growth,
+            key_cost: key_cost(put),
             charges: Charges::of(member, actor, Kind::Writes, || [(&put.key[..], &[][..])])
                 .shared_only_if(member, actor, |rights| rights.put(put)),
             footprint: Footprint::of_put(put),
@@ -51,6 +55,7 @@ impl Demand {
             key: delete.key.clone(),
             weight: CALL_COST + delete.encoded_len() as u64,
             growth: 0,
+            key_cost: 0,
             charges: Charges::of(member, actor, Kind::Writes, || [span]).shared_only_if(
                 member,
                 actor,
@@ -68,10 +73,15 @@ impl Demand {
             Request::RequestDeleteRange(delete) => Some(&delete.key),
             Request::RequestRange(_) | Request::RequestTxn(_) => None,
         });
+        let puts = every_operation(txn).filter_map(|request| match request {
+            Request::RequestPut(put) => Some(put),
+            _ => None,
+        });
         Self {
             key: first.cloned().unwrap_or_default(),
             weight: CALL_COST + txn.encoded_len() as u64,
             growth,
+            key_cost: puts.map(key_cost).sum(),
             charges: Charges::of(member, actor, Kind::Writes, || {
                 every_operation(txn).filter_map(written_span)
             })
@@ -90,6 +100,12 @@ impl Demand {
             ..Self::default()
         }
     }
+}
+
+/// A second row attaches a key to its lease.
+fn key_cost(put: &pb::PutRequest) -> u64 {
+    let rows = if put.lease == 0 { 1 } else { 2 };
+    rows * long_key_cost(put.key.len())
 }
 
 fn written_span(request: &Request) -> Option<(&[u8], &[u8])> {

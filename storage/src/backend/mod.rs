@@ -11,6 +11,7 @@ mod disk_rate;
 #[cfg(test)]
 mod instrumented;
 mod layered;
+mod long_keys;
 #[cfg(feature = "testing")]
 mod memory;
 mod open;
@@ -27,6 +28,7 @@ pub use disk_rate::FlushPace;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;
 pub(crate) use layered::Layered;
+pub use long_keys::long_key_cost;
 #[cfg(feature = "testing")]
 pub(crate) use memory::Memory;
 #[cfg(feature = "testing")]
@@ -211,6 +213,11 @@ pub(crate) trait Backend: Read {
     /// The memory that the engine's caches hold.
     fn cache_use(&self) -> CacheUse {
         CacheUse::default()
+    }
+
+    /// See [`crate::ReadHandle::file_key_bytes`].
+    fn file_key_bytes(&self) -> Result<u64, Fault> {
+        Ok(0)
     }
 
     /// See [`crate::ReadHandle::resize_caches`].

@@ -8,6 +8,7 @@
 
 mod caches;
 mod deferral;
+mod file_keys;
 mod files;
 mod incomplete_blobs;
 mod ingestion;
@@ -21,6 +22,7 @@ use super::{
     Backend, CacheUse, DiskUse, EngineSizes, FlushPace, Prefetch, Read, Reclaim, Scan, StagedWrite,
     WriteBatch, compression,
     disk_rate::DiskRate,
+    long_key_cost,
     rocks_fault::{check_current, fault, fault_in},
     rocks_options::{self, Layout},
 };
@@ -65,6 +67,7 @@ struct Database {
     /// Bytes written since the last explicit flush. RocksDB's automatic flushes
     /// aren't subtracted, so the number may be too high.
     unflushed_bytes: AtomicU64,
+    file_keys: file_keys::FileKeys,
     /// See [`StorageOptions::write_buffer_bytes`].
     write_buffer_bytes: usize,
     /// See [`Backend::skipped_rows`].
@@ -145,6 +148,7 @@ impl Rocks {
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
+            file_keys: file_keys::FileKeys::default(),
             write_buffer_bytes: options.write_buffer_bytes,
             skipped_rows: AtomicU64::new(0),
             record_bytes: AtomicU64::new(0),
@@ -181,11 +185,13 @@ impl Database {
         // lengths of its key and value.
         let mut rocks_batch =
             rocksdb::WriteBatch::with_capacity_bytes(12 + batch.bytes() + batch.len() * 8);
+        let mut key_cost = 0;
         for family in Family::ALL {
             let handle = self.family(family);
             // In key order, each insert into the memtable starts near its place
             // (`rocks_options::INSERT_FROM_LAST_ROW`).
             for operation in batch.sorted(family) {
+                key_cost += long_key_cost(operation.key.len());
                 match operation.value {
                     Some(value) => rocks_batch.put_cf(handle, operation.key, value),
                     None => rocks_batch.delete_cf(handle, operation.key),
@@ -198,6 +204,7 @@ impl Database {
         let bytes = batch.bytes() + batch.len() * MEMTABLE_ROW_BYTES;
         self.unflushed_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
+        (self.file_keys.unflushed).fetch_add(key_cost, Ordering::SeqCst);
         Ok(())
     }
 
@@ -365,7 +372,11 @@ impl Backend for Rocks {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families = Family::ALL.map(|family| self.database.family(family));
-        let before = self.unflushed_bytes();
+        let unflushed = [
+            &self.database.unflushed_bytes,
+            &self.database.file_keys.unflushed,
+        ];
+        let unflushed = unflushed.map(|counter| (counter, counter.load(Ordering::SeqCst)));
         let flush = || {
             let _running = self.database.running()?;
             self.database.db.flush_cfs_opt(&families, &options)
@@ -376,9 +387,10 @@ impl Backend for Rocks {
         // Writes made during this flush may not be part of it, so subtract only the bytes that were
         // written before the flush. The subtraction saturates at 0, because concurrent flushes may
         // subtract the same bytes twice.
-        let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
-        let unflushed_bytes = &self.database.unflushed_bytes;
-        let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        for (counter, before) in unflushed {
+            let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
+            let _ = counter.fetch_update(Ordering::SeqCst, Ordering::SeqCst, subtract);
+        }
         self.database.skipped_rows.store(0, Ordering::Relaxed);
         self.database.measure_files();
         Ok(())
@@ -431,6 +443,10 @@ impl Backend for Rocks {
 
     fn cache_use(&self) -> CacheUse {
         self.database.caches.used()
+    }
+
+    fn file_key_bytes(&self) -> Result<u64, Fault> {
+        self.database.file_key_bytes()
     }
 
     fn resize_caches(&self, block_bytes: usize, value_bytes: usize) {

@@ -1,7 +1,10 @@
 //! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
 //! disabled, and all column families are flushed atomically.
 
-use super::disk_rate::{DiskRate, PIECE_BYTES};
+use super::{
+    disk_rate::{DiskRate, PIECE_BYTES},
+    long_keys::expect_long_keys,
+};
 use crate::{
     options::{Compression, StorageOptions},
     schema::{Family, rows::LARGE_VALUE_BYTES},
@@ -62,6 +65,10 @@ const DELAY_REWRITES: &str = "bottommost_file_compaction_delay=3600";
 /// The blocks of a deleted file leave the cache, however few of them are cached. By default they stay
 /// until the cache is full. The `rocksdb` crate has no method for this setting.
 const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=10000";
+/// A compaction counts a file's index towards the file's size. The index is built in memory, and with
+/// long keys it can be far larger than the compressed rows. The `rocksdb` crate has no method for this
+/// setting.
+const COUNT_INDEXES: &str = "target_file_size_is_upper_bound=true";
 /// Files are rewritten in steps of this fraction of the volume, within these limits. A step needs that
 /// much free space, and smaller steps mean more files.
 const STEPS_PER_VOLUME: u64 = 32;
@@ -163,7 +170,9 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
     let setting = match family {
         // New rows of the history go to its end, which RocksDB tries first by default.
         Family::Log => DELAY_REWRITES,
-        Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW,
+        Family::Cur | Family::Ver | Family::Meta => {
+            &format!("{INSERT_FROM_LAST_ROW};{COUNT_INDEXES}")
+        }
     };
     let mut family_options = Options::default()
         .get_options_from_string(format!("{setting};{UNCACHE_DELETED_FILES}"))
@@ -171,6 +180,7 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
     let mut table = table(family);
     table.set_block_cache(cache);
     family_options.set_block_based_table_factory(&table);
+    expect_long_keys(&mut family_options);
     family_options.set_write_buffer_size(memtable_bytes(family, options.write_buffer_bytes));
     family_options.set_max_write_buffer_number(BUFFERS_MAX);
     family_options.set_arena_block_size(match family {
@@ -228,6 +238,7 @@ fn set_history_options(options: &mut Options, layout: Layout) {
 pub(super) fn external_tables(family: Family) -> Options {
     let mut options = Options::default();
     options.set_block_based_table_factory(&table(family));
+    expect_long_keys(&mut options);
     options.set_compression_type(DBCompressionType::Lz4);
     options
 }
@@ -242,8 +253,14 @@ fn table(family: Family) -> BlockBasedOptions {
     table.set_metadata_block_size(METADATA_BLOCK_BYTES);
     table.set_cache_index_and_filter_blocks(true);
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
-    table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // A flushed file stays pinned when it moves to another level. So only the history is pinned, whose
+    // indexes are small whatever the users' keys are.
+    let is_pinned = family == Family::Log;
+    table.set_top_level_index_pinning_tier(match is_pinned {
+        true => BlockBasedTablePinningTier::FlushAndSimilar,
+        false => BlockBasedTablePinningTier::None,
+    });
+    table.set_pin_l0_filter_and_index_blocks_in_cache(is_pinned);
     // Only `cur` gets a filter, because lookups of missing keys are rare in the other families.
     if family == Family::Cur {
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);

@@ -5,7 +5,7 @@ use super::{
     digests::{Digests, StateDigest},
     view::ReadView,
 };
-use crate::{CacheUse, Journal, backend::Backend};
+use crate::{CacheUse, Fault, Journal, backend::Backend};
 use arc_swap::ArcSwap;
 use std::sync::{
     Arc,
@@ -171,6 +171,12 @@ impl ReadHandle {
     /// The memory that the store's caches hold.
     pub fn cache_use(&self) -> CacheUse {
         self.shared.backend().cache_use()
+    }
+
+    /// The size of the first and the last keys of all files, which stay in memory. Long keys count at
+    /// least with their [`crate::long_key_cost`], also before they are flushed. May take milliseconds.
+    pub fn file_key_bytes(&self) -> Result<u64, Fault> {
+        self.shared.backend().file_key_bytes()
     }
 
     /// Changes the sizes of the block cache, which includes the memtables, and of the cache of values.

@@ -154,7 +154,7 @@ async fn very_long_keys_are_passed_and_deleted() {
     let mut client = target.client().await;
     let noise = Content {
         kind: Values::Random,
-        bytes: 40_000,
+        bytes: 33_000,
         seed: 1,
     };
     for number in 0..4900 {

@@ -4,6 +4,7 @@ mod cluster;
 mod cores;
 mod deletions;
 mod limit;
+mod long_keys;
 mod reads;
 mod resize;
 mod streams;

@@ -2,6 +2,7 @@
 // compactions, can't ingest into several families at once, and can't resume a database.
 
 #include <cstdint>
+#include <cstdlib>
 #include <cstring>
 #include <future>
 #include <memory>
@@ -37,7 +38,7 @@ struct Ingested {
   bool has_tombstones;
 };
 struct Table {
-  uint64_t bytes, rows, tombstones, oldest_blob;
+  uint64_t bytes, rows, tombstones, key_cost, oldest_blob;
   bool is_in_last_level;
 };
 struct Blob {
@@ -91,10 +92,12 @@ extern "C" char* sternpost_list_files(rocksdb_t* db, rocksdb_column_family_handl
   for (const auto& level : meta.levels) {
     for (const auto& file : level.files) {
       // If a compaction has replaced the table meanwhile, its range may still have tombstones.
-      Table table{file.size, 1, 1, file.oldest_blob_file_number, &level == &meta.levels.back()};
+      Table table{file.size, 1, 1, 0, file.oldest_blob_file_number, &level == &meta.levels.back()};
       if (const auto found = properties.find(file.directory + "/" + file.relative_filename); found != properties.end()) {
         table.rows = found->second->num_entries;
         table.tombstones = found->second->num_deletions;
+        const auto& ours = found->second->user_collected_properties;
+        if (const auto cost = ours.find("sternpost.key-cost"); cost != ours.end()) table.key_cost = strtoull(cost->second.c_str(), nullptr, 10);
       }
       add_table(files, table, {file.smallestkey.data(), file.smallestkey.size()}, {file.largestkey.data(), file.largestkey.size()});
     }

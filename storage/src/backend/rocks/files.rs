@@ -30,6 +30,8 @@ pub(super) struct Table {
     pub bytes: u64,
     pub rows: u64,
     pub tombstones: u64,
+    /// The sum of [`crate::long_key_cost`] over its rows; 0 if an older version wrote it.
+    pub key_cost: u64,
     /// The number of the oldest blob file that the table refers to; 0 for none.
     pub oldest_blob: u64,
     pub is_in_last_level: bool,
@@ -47,6 +49,12 @@ pub(super) struct Blob {
 /// The first and the last key of one or more tables.
 #[derive(Clone)]
 pub(super) struct KeyRange(Vec<u8>, Vec<u8>);
+
+impl KeyRange {
+    pub(super) fn bytes(&self) -> u64 {
+        (self.0.len() + self.1.len()) as u64
+    }
+}
 
 /// The live files of a family.
 #[derive(Default)]

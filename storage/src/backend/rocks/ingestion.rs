@@ -10,8 +10,8 @@
 use super::Rocks;
 use crate::{
     backend::{
-        Backend as _, StagedWrite, WriteBatch, batch::Operation, rocks_fault::quota_as_full_disk,
-        rocks_options,
+        Backend as _, StagedWrite, WriteBatch, batch::Operation, long_key_cost,
+        rocks_fault::quota_as_full_disk, rocks_options,
     },
     error::Fault,
     schema::Family,
@@ -31,6 +31,8 @@ const SHORTAGE: &str = "SHORTAGE";
 /// Space is short if less than this would remain after a batch. It exceeds what a flush and a
 /// compaction take meanwhile.
 const ROOMY_BYTES: u64 = 64 << 20;
+/// The indexes of a file are built in memory, and may take this fraction of its long keys.
+const INDEX_DIVISOR: u64 = 4;
 
 /// A writer borrows its options.
 static OPTIONS: LazyLock<[Options; Family::ALL.len()]> =
@@ -47,6 +49,8 @@ struct Tables {
     paths: Vec<PathBuf>,
     /// The writer of the last file, and its last key.
     open: Option<(SstFileWriter<'static>, Vec<u8>)>,
+    /// The size of the long keys in the open file.
+    long_key_bytes: u64,
     finished_bytes: u64,
 }
 
@@ -194,7 +198,8 @@ impl Tables {
             return Ok(());
         };
         if let Some((writer, last_key)) = &self.open
-            && (first.key <= &last_key[..] || writer.file_size() >= file_bytes_max)
+            && (first.key <= &last_key[..]
+                || writer.file_size() + self.long_key_bytes / INDEX_DIVISOR >= file_bytes_max)
         {
             self.finish()?;
         }
@@ -203,6 +208,9 @@ impl Tables {
             None => self.create(store, first.family)?,
         };
         for row in rows {
+            if long_key_cost(row.key.len()) > 0 {
+                self.long_key_bytes += row.key.len() as u64;
+            }
             match row.value {
                 Some(value) => writer.put(row.key, value)?,
                 None => writer.delete(row.key)?,
@@ -221,6 +229,7 @@ impl Tables {
         let writer = SstFileWriter::create(&OPTIONS[family as usize]);
         writer.open(&path)?;
         self.paths.push(path);
+        self.long_key_bytes = 0;
         Ok(writer)
     }
 

@@ -156,7 +156,10 @@ impl Database {
         let live = self.property(Family::Cur, properties::ESTIMATE_LIVE_DATA_SIZE)?;
         let tables = self.files(Family::Cur)?.tables;
         let sum = |count: fn(&Table) -> u64| tables.iter().map(|it| count(&it.0)).sum::<u64>();
-        Ok(bytes.saturating_sub(live) * REPLACED_BYTES_DIVISOR >= bytes
+        // However few they are, deleted long keys can be the reason why others are refused.
+        let has_long_keys = |table: &Table| table.tombstones > 0 && table.key_cost > 0;
+        Ok(tables.iter().any(|it| has_long_keys(&it.0))
+            || bytes.saturating_sub(live) * REPLACED_BYTES_DIVISOR >= bytes
             || sum(|table| table.tombstones) * TOMBSTONE_DIVISOR >= sum(|table| table.rows))
     }
 

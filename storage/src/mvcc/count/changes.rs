@@ -8,6 +8,7 @@ use super::{
 use crate::{
     backend::Read,
     error::Fault,
+    long_key_cost,
     mvcc::overlay::Overlay,
     schema::{Family, corrupt, meta, varint},
 };
@@ -150,14 +151,14 @@ impl Counts {
         let keys_max = block.keys.div_ceil(pieces);
         let mut blocks: Vec<Block> = Vec::with_capacity(pieces as usize);
         let mut scan = read.scan(Family::Cur, &block.first, end.as_deref())?;
-        let mut walked = 0;
+        let (mut walked, mut previous) = (0, Vec::new());
         while let Some((key, _)) = scan.item() {
             match blocks.last_mut().filter(|last| last.keys < keys_max) {
                 Some(last) => last.keys += 1,
                 None => {
                     let first = match blocks.is_empty() {
                         true => block.first.clone(),
-                        false => Bytes::copy_from_slice(key),
+                        false => Bytes::copy_from_slice(boundary(&previous, key)),
                     };
                     blocks.push(Block {
                         last_deletion: block.last_deletion,
@@ -166,6 +167,9 @@ impl Counts {
                 }
             }
             walked += 1;
+            if walked % keys_max == 0 {
+                key.clone_into(&mut previous);
+            }
             scan.advance()?;
         }
         if walked != block.keys {
@@ -217,4 +221,14 @@ impl Counts {
             .delete(Family::Meta, &meta::count(&removed.first));
         Some(kept)
     }
+}
+
+/// Where a block begins whose first key is `key`. A long key is shortened, because the boundary
+/// outlives it.
+fn boundary<'k>(previous: &[u8], key: &'k [u8]) -> &'k [u8] {
+    if long_key_cost(key.len()) == 0 {
+        return key;
+    }
+    let shared = previous.iter().zip(key).take_while(|(a, b)| a == b).count();
+    &key[..=shared]
 }
