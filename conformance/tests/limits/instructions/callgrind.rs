@@ -4,24 +4,27 @@
 //! sequential puts varies by less than one percent, however busy the machine is. The count covers
 //! the whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. It also includes the work
 //! done on timer ticks, and on a slow machine more ticks occur per operation. The server therefore
-//! runs with a long heartbeat interval.
+//! runs with a long heartbeat interval, and the instructions of an idle server are subtracted.
 
 use std::fs;
 use std::future::Future;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use tempfile::TempDir;
 
-/// The longest heartbeat interval and election timeout that the server accepts. An idle server then
-/// executes 30,000 instructions per second.
+/// The longest heartbeat interval and election timeout that the server accepts.
 const SLOW_HEARTBEAT_FLAGS: [&str; 2] = ["--heartbeat-interval=9000", "--election-timeout=50000"];
+/// How long an idle server is counted. It is a multiple of the periods of most timers.
+const IDLE_WINDOW: Duration = Duration::from_secs(5);
 
 /// A Sternpost server under callgrind.
 pub struct Counter {
     target: Target,
     dir: TempDir,
     dumps: u32,
+    idle_per_second: f64,
 }
 
 /// Whether valgrind is installed.
@@ -60,12 +63,16 @@ impl Counter {
             target,
             dir,
             dumps: 0,
+            idle_per_second: 0.0,
         }
     }
 
     /// Turns counting on, which makes the server several times slower.
-    pub fn instrument(&self) {
+    pub async fn instrument(&mut self) {
         self.control(&["--instr=on"]);
+        let (count, seconds) = self.measure(tokio::time::sleep(IDLE_WINDOW)).await;
+        self.idle_per_second = count / seconds;
+        println!("idle: {:.0} instructions a second", self.idle_per_second);
     }
 
     /// The server under callgrind.
@@ -74,13 +81,22 @@ impl Counter {
         &self.target
     }
 
-    /// The number of instructions executed while `work` runs.
+    /// The number of instructions that `work` causes.
     pub async fn count(&mut self, work: impl Future<Output = ()>) -> f64 {
+        let (count, seconds) = self.measure(work).await;
+        count - seconds * self.idle_per_second
+    }
+
+    /// The number of instructions executed while `work` runs, and the seconds that it takes.
+    async fn measure(&mut self, work: impl Future<Output = ()>) -> (f64, f64) {
         self.control(&["--zero"]);
+        let started = Instant::now();
         work.await;
         self.control(&["--dump=counted"]);
+        let seconds = started.elapsed().as_secs_f64();
         self.dumps += 1;
-        total_of(&self.dir.path().join(format!("out.{}", self.dumps)))
+        let dump = self.dir.path().join(format!("out.{}", self.dumps));
+        (total_of(&dump), seconds)
     }
 
     fn control(&self, words: &[&str]) {

@@ -93,12 +93,12 @@ fn judge(now: f64, baseline: f64) -> Verdict {
 
 /// Counts all operations. An operation is not repeated once `is_enough` accepts its name and count.
 async fn count_all(is_enough: fn(&str, f64) -> bool) -> BTreeMap<String, f64> {
-    let counter = Counter::start();
+    let mut counter = Counter::start();
     let mut client = counter.target().client().await;
     // Create the keys for the ranges, and warm up the server's caches, pools and buffers.
     puts(client.clone(), KEYS).await;
     gets(client.clone(), 100).await;
-    counter.instrument();
+    counter.instrument().await;
     let mut counts = Counts {
         counter,
         is_enough,
