@@ -126,6 +126,7 @@ errors! {
     StorageFault = Internal, "etcdserver: stored data can't be read, see this member's log";
     ResponseTooLarge = ResourceExhausted, "etcdserver: the response is too large for the member's memory: request fewer keys, or raise --sternpost-memory-limit";
     TooManyLongKeys = ResourceExhausted, "etcdserver: the member's memory can't hold more long keys: compact and defragment, after deleting some if needed, or raise --sternpost-memory-limit";
+    TooManyUsersAndRoles = ResourceExhausted, "etcdserver: the member's memory can't hold more or larger users and roles: delete some, revoke permissions, or raise --sternpost-memory-limit";
     NotWhileMixed = FailedPrecondition, "etcdserver: etcd members would apply this request differently, so it is refused until mixed mode has ended";
     PromoteAtLeader = FailedPrecondition, "etcdserver: the leader runs etcd, which accepts a forwarded promotion only with a token: send the request to the leader, or log in with a password";
     LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, a member that the quorum would depend on must be added as a learner";
@@ -368,6 +369,7 @@ mod tests {
             ApiError::StorageFault,
             ApiError::ResponseTooLarge,
             ApiError::TooManyLongKeys,
+            ApiError::TooManyUsersAndRoles,
             ApiError::NotWhileMixed,
             ApiError::PromoteAtLeader,
             ApiError::LearnerFirst,

@@ -34,6 +34,10 @@ pub struct MemoryShares {
     /// The first and last keys of the store's files. RocksDB has several copies of them, and the deletion
     /// and compaction of the keys add more files for a while.
     pub file_keys: u64,
+    /// All users and roles.
+    pub auth: u64,
+    /// The stored row of one user or role. Each change of it writes the whole row again.
+    pub auth_row: u64,
 }
 
 impl MemoryShares {
@@ -51,6 +55,8 @@ impl MemoryShares {
             writes: limit / 32,
             transaction: (limit / 8).min(1024 * MIB),
             file_keys: limit / 32,
+            auth: limit / 8,
+            auth_row: limit / 64,
         }
     }
 }

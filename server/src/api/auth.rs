@@ -146,9 +146,19 @@ impl Auth for Services {
 
 type Header = Option<pb::ResponseHeader>;
 
-/// Proposes a change of users or roles. The caller's permission is checked when the change is
-/// applied.
+/// Proposes a change of users or roles, if it fits into the memory. The caller's permission is
+/// checked when the change is applied.
 async fn change(services: &Services, actor: &Actor, change: Change) -> Result<Header, ApiError> {
+    let growth = services.member.node.reads().view().auth().growth(&change);
+    let _growing = match (growth, actor) {
+        // The member creates the user `root` before it serves, so nobody could make room for it.
+        (0, _) | (_, Actor::System) => None,
+        _ => {
+            // Otherwise, anyone's requests could reserve the memory, and get those of root refused.
+            check_admin(services, actor).await?;
+            Some(services.writes.admit_auth(&change, growth).await?)
+        }
+    };
     let key_cost = match &change {
         Change::UserAdd(user) => long_key_cost(user.name.len()),
         Change::RoleAdd(role) => long_key_cost(role.name.len()),
@@ -343,9 +353,9 @@ async fn simple_token(
     Ok((token.with_index(index), outcome.revision))
 }
 
-/// Rejects callers without the root role before an expensive password hash is computed. This
-/// member's copy of the users and roles may be stale. So if the check fails, the function waits for
-/// a read index and checks again.
+/// Rejects callers without the root role before anything is spent on their request. This member's
+/// copy of the users and roles may be stale. So if the check fails, the function waits for a read
+/// index and checks again.
 async fn check_admin(services: &Services, actor: &Actor) -> Result<(), ApiError> {
     let admin = || {
         services

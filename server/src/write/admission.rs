@@ -8,11 +8,11 @@
 //! 4. a slot in the queue of writes. The proposal keeps it until it is applied, even if the client
 //!    has gone.
 //!
-//! A put of a long key is then refused if the store has no memory for it (`long_keys.rs`).
+//! A put of a long key is then refused if the store has no memory for it (`memory.rs`).
 
 use super::{
     demand::Demand,
-    long_keys::{LongKeys, Pending},
+    memory::{Pending, StoreMemory},
     propose::Outcome,
     quota::Quota,
 };
@@ -28,6 +28,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 use sternpost_metrics::AdmissionEvent;
+use sternpost_proto::internal::auth_change::Change;
 use sternpost_raft::{Admitted, ProposalGuard};
 use sternpost_storage::Response;
 use sternpost_telemetry::traces;
@@ -45,7 +46,7 @@ pub struct WriteAdmission {
     /// Keeps the store below its quota, and within its volume.
     pub quota: Quota,
     writes: Arc<FairQueue>,
-    long_keys: LongKeys,
+    store_memory: StoreMemory,
 }
 
 /// What an admitted write holds.
@@ -66,7 +67,7 @@ impl WriteAdmission {
         let weight_max = WRITES_MAX.min(reader.member.config.memory().writes);
         Self {
             writes: FairQueue::new(Window::between(WRITES_MIN, weight_max)),
-            long_keys: LongKeys::default(),
+            store_memory: StoreMemory::default(),
             reader,
             quota,
         }
@@ -128,9 +129,16 @@ impl WriteAdmission {
             return Ok(None);
         }
         let flow = Flow::of(&self.reader.member, actor, b"");
-        Box::pin(self.long_keys.admit(&self.reader, flow, cost))
+        Box::pin(self.store_memory.admit_keys(&self.reader, flow, cost))
             .await
             .map(Some)
+    }
+
+    /// Admits a change of users or roles that takes `growth` bytes of memory.
+    pub async fn admit_auth(&self, change: &Change, growth: u64) -> Result<Pending<'_>, ApiError> {
+        self.store_memory
+            .admit_auth(&self.reader, change, growth)
+            .await
     }
 }
 

@@ -114,7 +114,7 @@ impl Edit<'_, '_> {
             return Err(Rejection::InvalidAuthMgmt);
         }
         self.user(name)?;
-        self.store().users.remove(name);
+        self.store().set_user(name, None);
         self.write(&meta::user(name), None);
         self.bump_revision();
         Ok(())
@@ -183,7 +183,7 @@ impl Edit<'_, '_> {
             return Err(Rejection::InvalidAuthMgmt);
         }
         self.role(name)?;
-        self.store().roles.remove(name);
+        self.store().set_role(name, None);
         self.write(&meta::role(name), None);
         for (user, record) in &self.txn.auth().users.clone() {
             if let Some(record) = without_role(record, name) {
@@ -250,12 +250,12 @@ impl Edit<'_, '_> {
 
     fn put_user(&mut self, name: &str, user: UserRecord) {
         self.write(&meta::user(name), Some(&user.encode_to_vec()));
-        self.store().users.insert(name.into(), Arc::new(user));
+        self.store().set_user(name, Some(user));
     }
 
     fn put_role(&mut self, name: &str, role: Role) {
         self.write(&meta::role(name), Some(&role.record.encode_to_vec()));
-        self.store().roles.insert(name.into(), Arc::new(role));
+        self.store().set_role(name, Some(role));
     }
 
     /// Increments the auth revision.

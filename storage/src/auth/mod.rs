@@ -10,6 +10,7 @@
 
 mod etcd_order;
 mod etcd_tree;
+mod memory;
 mod ranges;
 mod rights;
 mod role;
@@ -41,6 +42,7 @@ pub struct AuthStore {
     pub(crate) status: AuthStatusRecord,
     pub(crate) users: OrdMap<Arc<str>, Arc<UserRecord>>,
     pub(crate) roles: OrdMap<Arc<str>, Arc<Role>>,
+    memory_bytes: usize,
 }
 
 impl Default for AuthStore {
@@ -53,6 +55,7 @@ impl Default for AuthStore {
             status,
             users: OrdMap::new(),
             roles: OrdMap::new(),
+            memory_bytes: 0,
         }
     }
 }
@@ -65,12 +68,32 @@ impl AuthStore {
             store.status = decode(meta::AUTH, &row)?;
         }
         scan_prefix(read, meta::USER, &mut |name, user: UserRecord| {
-            store.users.insert(name.into(), Arc::new(user));
+            store.set_user(name, Some(user));
         })?;
         scan_prefix(read, meta::ROLE, &mut |name, role: RoleRecord| {
-            store.roles.insert(name.into(), Arc::new(Role::new(role)));
+            store.set_role(name, Some(Role::new(role)));
         })?;
         Ok(store)
+    }
+
+    /// Adds or replaces a user, or removes it if `user` is `None`.
+    pub(crate) fn set_user(&mut self, name: &str, user: Option<UserRecord>) {
+        self.memory_bytes += user.as_ref().map_or(0, |it| memory::of_user(name, it));
+        let old = match user {
+            Some(user) => self.users.insert(name.into(), Arc::new(user)),
+            None => self.users.remove(name),
+        };
+        self.memory_bytes -= old.map_or(0, |it| memory::of_user(name, &it));
+    }
+
+    /// Adds or replaces a role, or removes it if `role` is `None`.
+    pub(crate) fn set_role(&mut self, name: &str, role: Option<Role>) {
+        self.memory_bytes += role.as_ref().map_or(0, |it| memory::of_role(name, it));
+        let old = match role {
+            Some(role) => self.roles.insert(name.into(), Arc::new(role)),
+            None => self.roles.remove(name),
+        };
+        self.memory_bytes -= old.map_or(0, |it| memory::of_role(name, &it));
     }
 
     /// Whether authentication is enabled.

@@ -35,12 +35,9 @@ impl Role {
     /// decides the order of equal keys instead.
     pub(crate) fn with(&self, permission: &Permission, rules: Option<EtcdRules>) -> Self {
         let mut all = self.record.permissions.clone();
-        let first = all.partition_point(|known| known.key < permission.key);
-        match all.get_mut(first) {
-            Some(known) if is_same(known, &permission.key, &permission.range_end) => {
-                known.perm_type = permission.perm_type;
-            }
-            _ => {
+        match self.replaces(permission) {
+            Some(at) => all[at].perm_type = permission.perm_type,
+            None => {
                 // Copy the keys. They may be slices of a larger buffer, which a clone would keep
                 // alive.
                 let permission = Permission {
@@ -56,6 +53,13 @@ impl Role {
             }
         }
         Self::new(RoleRecord { permissions: all })
+    }
+
+    /// The position of the permission whose type a grant of `permission` would replace.
+    pub(super) fn replaces(&self, permission: &Permission) -> Option<usize> {
+        let all = &self.record.permissions;
+        let first = all.partition_point(|known| known.key < permission.key);
+        is_same(all.get(first)?, &permission.key, &permission.range_end).then_some(first)
     }
 
     /// Returns the role without the permissions for exactly this range; `None` if there are none.

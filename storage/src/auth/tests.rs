@@ -192,3 +192,46 @@ fn a_read_is_rejected_if_its_token_has_an_older_or_newer_auth_revision() {
     assert_eq!(check(current - 1), Err(Rejection::AuthOldRevision));
     assert_eq!(check(current + 1), Err(Rejection::AuthOldRevision));
 }
+
+#[test]
+fn the_memory_changes_by_the_announced_growth() {
+    let mut store = Store::memory();
+    let (user, role) = (|| "u".to_owned(), || "r".to_owned());
+    let grant = Change::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+        name: role(),
+        perm: Some(Permission {
+            key: "a".into(),
+            ..Permission::default()
+        }),
+    });
+    let additions = [
+        Change::UserAdd(UserAdd {
+            name: user(),
+            ..UserAdd::default()
+        }),
+        Change::RoleAdd(pb::AuthRoleAddRequest { name: role() }),
+        grant,
+        Change::UserGrantRole(pb::AuthUserGrantRoleRequest {
+            user: user(),
+            role: role(),
+        }),
+    ];
+    let mut expected = 0;
+    for addition in additions {
+        expected += store.view().auth().growth(&addition);
+        change(&mut store, addition.clone());
+        assert_eq!(store.view().auth().memory_bytes(), expected);
+        assert_eq!(store.view().auth().growth(&addition), 0);
+    }
+    let loaded = AuthStore::load(store.view().snapshot()).unwrap();
+    assert_eq!(loaded.memory_bytes(), expected);
+
+    let deletions = [
+        Change::RoleDelete(pb::AuthRoleDeleteRequest { role: role() }),
+        Change::UserDelete(pb::AuthUserDeleteRequest { name: user() }),
+    ];
+    for deletion in deletions {
+        change(&mut store, deletion);
+    }
+    assert_eq!(store.view().auth().memory_bytes(), 0);
+}

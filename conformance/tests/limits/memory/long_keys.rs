@@ -16,12 +16,12 @@ const LIMIT_MIB: usize = 256;
 /// etcd keeps each key in memory, so it could not hold this much either.
 const KEY_BYTES_MAX: usize = 2 * (LIMIT_MIB << 20);
 
-fn start() -> Target {
+pub(super) fn start() -> Target {
     let plan = Plan::new(Kind::Sternpost).without_fsync();
     (plan.flag(&format!("--sternpost-memory-limit={LIMIT_MIB}MiB"))).start()
 }
 
-fn noise(bytes: usize) -> Bytes {
+pub(super) fn noise(bytes: usize) -> Bytes {
     let kind = Values::Random;
     let content = Content {
         kind,
@@ -57,7 +57,7 @@ async fn count(client: &Client) -> Result<(usize, i64), Status> {
     ))
 }
 
-fn assert_within_limit(target: &Target, step: &str) {
+pub(super) fn assert_within_limit(target: &Target, step: &str) {
     let peak = rss_peak_mib(target.pid());
     println!("{step}: {peak:.0} MiB");
     assert!(peak < LIMIT_MIB as f64, "{step}: {peak:.0} MiB");

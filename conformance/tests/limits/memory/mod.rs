@@ -7,6 +7,7 @@ mod limit;
 mod long_keys;
 mod reads;
 mod resize;
+mod roles;
 mod streams;
 mod writes;
 
