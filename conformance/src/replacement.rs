@@ -50,7 +50,6 @@ pub struct Replacement {
     etcds: Vec<usize>,
     sternposts: Vec<usize>,
     spare: usize,
-    files: Arc<Pki>,
     clients: Clients,
     load: SteadyLoad,
     begun: Instant,
@@ -63,6 +62,21 @@ impl Replacement {
     /// # Panics
     /// When etcd doesn't start.
     pub async fn start(version: &str, size: usize, flag: &str, seed: u64) -> Self {
+        Self::start_with(version, size, flag, seed, |_| ()).await.0
+    }
+
+    /// Like [`Self::start`], but first calls `start_api_server` with the flags for kube-apiserver.
+    /// Under the clients' load and compactions, it can take minutes to become ready on etcd.
+    ///
+    /// # Panics
+    /// When etcd doesn't start.
+    pub async fn start_with<T>(
+        version: &str,
+        size: usize,
+        flag: &str,
+        seed: u64,
+        start_api_server: impl FnOnce(&[String]) -> T,
+    ) -> (Self, T) {
         let (files, addresses) = (Arc::new(Pki::new()), Addresses::loopback());
         let mut flags = files.mutual((0..MEMBERS_MAX).map(|nth| addresses.host(nth)));
         flags.push(files.tokens("24h"));
@@ -77,6 +91,7 @@ impl Replacement {
         let plan = plan.flag(&format!("--{prefix}watch-progress-notify-interval=200ms"));
         let mut cluster = plan.flag("--strict-reconfig-check=false").start();
         let spare = cluster.join().await;
+        let api_server = start_api_server(&api_server_flags(&cluster, &files));
         grant_lease(&cluster).await;
         let mut rng = StdRng::seed_from_u64(seed);
         let record = Record::default();
@@ -86,37 +101,17 @@ impl Replacement {
         let clients = Clients::start(&cluster, record, seed, &mut rng);
         let load = SteadyLoad::start(&cluster, "replacement", 100);
         clients.wait_progress().await;
-        Self {
+        let replacement = Self {
             cluster,
             etcds: (0..size).collect(),
             sternposts: Vec::new(),
             spare,
-            files,
             clients,
             load,
             begun: Instant::now(),
             rng,
-        }
-    }
-
-    /// The flags with which kube-apiserver uses this cluster as root.
-    #[must_use]
-    pub fn api_server_flags(&self) -> Vec<String> {
-        self.files.issue("apiserver", &Subject::client(ROOT));
-        let urls = (0..self.cluster.size()).map(|nth| self.cluster.urls(nth).1);
-        vec![
-            format!("--etcd-servers={}", urls.collect::<Vec<_>>().join(",")),
-            // The checks must know every compaction.
-            "--etcd-compaction-interval=0".to_owned(),
-            self.files.flag("etcd-cafile", "ca.crt"),
-            self.files.flag("etcd-certfile", "apiserver.crt"),
-            self.files.flag("etcd-keyfile", "apiserver.key"),
-        ]
-    }
-
-    /// Makes the longest pause count from now.
-    pub fn measure_from_now(&mut self) {
-        self.begun = Instant::now();
+        };
+        (replacement, api_server)
     }
 
     /// Replaces one etcd member.
@@ -229,6 +224,20 @@ impl Replacement {
         assert!(pause <= limit, "writes paused for {pause:?}");
         pause
     }
+}
+
+/// The flags with which kube-apiserver uses a cluster as root.
+fn api_server_flags(cluster: &Cluster, files: &Pki) -> Vec<String> {
+    files.issue("apiserver", &Subject::client(ROOT));
+    let urls = (0..cluster.size()).map(|nth| cluster.urls(nth).1);
+    vec![
+        format!("--etcd-servers={}", urls.collect::<Vec<_>>().join(",")),
+        // The checks must know every compaction.
+        "--etcd-compaction-interval=0".to_owned(),
+        files.flag("etcd-cafile", "ca.crt"),
+        files.flag("etcd-certfile", "apiserver.crt"),
+        files.flag("etcd-keyfile", "apiserver.key"),
+    ]
 }
 
 async fn grant_lease(cluster: &Cluster) {

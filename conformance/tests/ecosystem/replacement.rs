@@ -34,9 +34,8 @@ impl Drop for SetOnDrop<'_> {
 fn replace(version: &str, size: usize, way: Way, order: Order) {
     let runtime = Runtime::new().expect("a runtime starts");
     let settle = "--sternpost-mixed-settle-time=1s";
-    let mut run = runtime.block_on(Replacement::start(version, size, settle, 4));
-    let server = ApiServer::start(&run.api_server_flags());
-    run.measure_from_now();
+    let started = Replacement::start_with(version, size, settle, 4, ApiServer::start);
+    let (mut run, server) = runtime.block_on(started);
     let is_done = AtomicBool::new(false);
     let created = std::thread::scope(|scope| {
         let (writer, guard) = (
