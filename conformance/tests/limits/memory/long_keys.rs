@@ -138,31 +138,40 @@ async fn the_longest_keys_never_exhaust_the_memory() {
     assert!(fill_and_empty(&noise(1_500_000), 16, 7).await >= 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_names_count_as_long_keys() {
+/// Adds long names to a new member until one is refused. A name counts twice while it is flushed, so
+/// the number that fits can vary.
+async fn assert_names_are_refused(add: impl AsyncFn(Client, String) -> Result<(), Status>) {
     let target = start();
-    let mut auth = target.client().await.auth;
-    let name = |number| format!("{number}{}", "n".repeat(1_400_000));
+    let client = target.client().await;
     let mut added = 0;
     let refusal = loop {
-        assert!(added < 10, "no role is refused");
-        match auth
-            .role_add(pb::AuthRoleAddRequest { name: name(added) })
-            .await
-        {
-            Ok(_) => added += 1,
+        assert!(added < 10, "no name is refused");
+        match add(client.clone(), format!("{added}{}", "n".repeat(1_400_000))).await {
+            Ok(()) => added += 1,
             Err(refusal) => break refusal,
         }
     };
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     assert!(
         added > 0 && refusal.message().contains("long keys"),
         "{refusal}"
     );
-    let user = pb::AuthUserAddRequest {
-        name: name(0),
-        password: "secret".into(),
-        ..Default::default()
-    };
-    let refusal = auth.user_add(user).await.unwrap_err();
-    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_names_count_as_long_keys() {
+    assert_names_are_refused(async |mut client, name| {
+        let role = pb::AuthRoleAddRequest { name };
+        client.auth.role_add(role).await.map(drop)
+    })
+    .await;
+    assert_names_are_refused(async |mut client, name| {
+        let user = pb::AuthUserAddRequest {
+            name,
+            password: "secret".into(),
+            ..Default::default()
+        };
+        client.auth.user_add(user).await.map(drop)
+    })
+    .await;
 }
