@@ -99,9 +99,11 @@ run() {
 }
 
 # Whether a test has failed. Other errors don't count. The process may end before the remaining
-# tests have run, because a bug can crash it.
+# tests have run, because a bug can crash it. It may even abort before it reports the failure: the
+# failed test deletes its directory, which is a fatal error for a node that still runs.
 caught() {
-    grep -qE '^test .*(result:|\.\.\.) FAILED' "$1"
+    grep -qE '^test .*(result:|\.\.\.) FAILED' "$1" ||
+        { grep -q '^error: test failed' "$1" && grep -q '(signal: 6, SIGABRT' "$1"; }
 }
 
 # The first operation with a difference, or the first failed test.
