@@ -4,9 +4,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# Not the latest release: this one comes compiled from conda-forge, which saves a long build.
 readonly VERSION=0.9.132
-export PATH=$PWD/conformance/reference/bin:$PATH
 command -v cargo-nextest >/dev/null || scripts/conda.sh cargo-nextest=$VERSION cargo-nextest
+export PATH=$PWD/conformance/reference/bin:$PATH
 command -v cargo-nextest >/dev/null ||
     cargo install --locked --debug --no-track --root conformance/reference cargo-nextest@$VERSION
 
