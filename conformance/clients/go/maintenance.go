@@ -12,7 +12,7 @@ func maintenance(ctx context.Context, client *clientv3.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := expect(status.Version == "3.7.4" && status.Leader == status.Header.MemberId && status.DbSize > 0 && len(status.Errors) == 0, "%v", status); err != nil {
+	if err := expect(status.Version == "3.7.5" && status.Leader == status.Header.MemberId && status.DbSize > 0 && len(status.Errors) == 0, "%v", status); err != nil {
 		return err
 	}
 	members, err := client.MemberList(ctx)

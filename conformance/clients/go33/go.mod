@@ -1,7 +1,8 @@
 module sternpost.dev/conformance/clients/go33
 
-go 1.26.0
+go 1.27
 
+// Old on purpose, with the dependencies that it needs: StorageOS is built with this client.
 require github.com/coreos/etcd v3.3.13+incompatible
 
 require (

@@ -1,7 +1,8 @@
 module sternpost.dev/conformance/clients/go35
 
-go 1.26.0
+go 1.27
 
+// Old on purpose, with the dependencies that it names: this release sends an unusual authority.
 require (
 	go.etcd.io/etcd/client/pkg/v3 v3.5.0
 	go.etcd.io/etcd/client/v3 v3.5.0

@@ -14,6 +14,8 @@ const client = new Etcd3({
     certChain: read('ETCDCTL_CERT'),
     privateKey: read('ETCDCTL_KEY'),
   },
+  // grpc-js sends the host as TLS's server name, and Node.js refuses an IP address there.
+  grpcOptions: process.env.ETCDCTL_CACERT && { 'grpc.ssl_target_name_override': 'localhost' },
   auth: username ? { username, password } : undefined,
 });
 const space = client.namespace('node/');

@@ -1,7 +1,8 @@
 module sternpost.dev/conformance/kubernetes
 
-go 1.26.0
+go 1.27
 
+// As in the official build of this release, which also names the versions of the dependencies.
 godebug default=go1.26
 
 replace (
@@ -41,6 +42,12 @@ replace (
 )
 
 tool k8s.io/kubernetes/cmd/kube-apiserver
+
+require (
+	k8s.io/api v0.37.3
+	k8s.io/apimachinery v0.37.3
+	k8s.io/client-go v0.37.3
+)
 
 require (
 	cel.dev/expr v0.25.1 // indirect
@@ -144,11 +151,8 @@ require (
 	gopkg.in/go-jose/go-jose.v2 v2.6.3 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	gopkg.in/natefinch/lumberjack.v2 v2.2.1 // indirect
-	k8s.io/api v0.37.3
 	k8s.io/apiextensions-apiserver v0.0.0 // indirect
-	k8s.io/apimachinery v0.37.3
 	k8s.io/apiserver v0.37.3 // indirect
-	k8s.io/client-go v0.37.3
 	k8s.io/cloud-provider v0.37.3 // indirect
 	k8s.io/cluster-bootstrap v0.0.0 // indirect
 	k8s.io/component-base v0.37.3 // indirect
