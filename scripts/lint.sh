@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-readonly RUFF=0.16.9 MYPY=1.19.1
+readonly RUFF=0.17.8 MYPY=2.5.0
 
 # Sets `files` to the files that match the patterns. Fails if there are none.
 select_files() {
@@ -27,5 +27,5 @@ if select_files '*.py'; then
         "$venv/bin/pip" install --quiet --disable-pip-version-check ruff==$RUFF mypy==$MYPY
     fi
     "$venv/bin/ruff" check --no-cache --config .config/ruff.toml "${files[@]}"
-    "$venv/bin/mypy" --strict --cache-dir "$venv/cache" conformance/release
+    "$venv/bin/mypy" --strict --python-version "$(<.python-version)" --cache-dir "$venv/cache" conformance/release
 fi
