@@ -8,14 +8,13 @@ const { Etcd3, EtcdLeaseInvalidError } = require('etcd3');
 const read = (name) => (process.env[name] ? fs.readFileSync(process.env[name]) : undefined);
 const [username, password] = (process.env.ETCDCTL_USER ?? '').split(':');
 const client = new Etcd3({
-  hosts: process.env.ETCDCTL_ENDPOINTS,
+  // grpc-js sends the host as TLS's server name, and Node.js refuses an IP address there.
+  hosts: process.env.ETCDCTL_ENDPOINTS.replace('https://127.0.0.1:', 'https://localhost:'),
   credentials: process.env.ETCDCTL_CACERT && {
     rootCertificate: read('ETCDCTL_CACERT'),
     certChain: read('ETCDCTL_CERT'),
     privateKey: read('ETCDCTL_KEY'),
   },
-  // grpc-js sends the host as TLS's server name, and Node.js refuses an IP address there.
-  grpcOptions: process.env.ETCDCTL_CACERT && { 'grpc.ssl_target_name_override': 'localhost' },
   auth: username ? { username, password } : undefined,
 });
 const space = client.namespace('node/');
