@@ -8,8 +8,6 @@ cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:?run this with: make arm64}" "${STERNPOST_LIBRARIES:?}"
 
 readonly TARGET=aarch64-unknown-linux-gnu SYSROOT=/usr/aarch64-linux-gnu
-# The newest Rust for which conda-forge has the standard library for arm64.
-readonly CONDA_RUST=1.94
 work=$CARGO_TARGET_DIR/arm64
 
 fail() {
@@ -17,30 +15,19 @@ fail() {
     exit 1
 }
 
-select_rust() {
-    [ ! -d "$(rustc --print target-libdir --target $TARGET)" ] || return 0
-    local rust=$STERNPOST_LIBRARIES/rust-arm64-$CONDA_RUST
-    if [ ! -x "$rust/bin/rustc" ]; then
-        command -v micromamba >/dev/null || fail "Rust's library for arm64 is missing: run \`rustup target add $TARGET\`"
-        micromamba create -y -q -p "$rust" -c conda-forge --no-deps \
-            {rust,rust-std-x86_64-unknown-linux-gnu,rust-std-$TARGET}=$CONDA_RUST >/dev/null
-    fi
-    export PATH=$rust/bin:$PATH
-}
-
 build() (
-    select_rust
     libraries=$(CROSS_ARCH=aarch64 scripts/libraries.sh)
     export ROCKSDB_LIB_DIR=$libraries ROCKSDB_STATIC=1 JEMALLOC_OVERRIDE=$libraries/libjemalloc.a
     export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
     export BINDGEN_EXTRA_CLANG_ARGS=--sysroot=$SYSROOT
     RUSTFLAGS='-Copt-level=0 -Cdebuginfo=0' CFLAGS=-O0 CARGO_INCREMENTAL=0 \
-        cargo build --locked --ignore-rust-version -p sternpost-server --target $TARGET --target-dir "$work"
+        cargo build --locked -p sternpost-server --target $TARGET --target-dir "$work"
 )
 
 for program in aarch64-linux-gnu-g++ qemu-aarch64; do
     command -v $program >/dev/null || fail "$program is missing: install the packages g++-aarch64-linux-gnu and qemu-user"
 done
+[ -d "$(rustc --print target-libdir --target $TARGET)" ] || rustup target add $TARGET
 build
 scripts/shipped.sh "$work/$TARGET/debug/sternpost" "$work/shipped"
 

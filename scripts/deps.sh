@@ -9,6 +9,7 @@ cd "$(dirname "$0")/.."
 readonly task=${1:-build}
 # Packages have Debian's names.
 missing=() optional=() advice=()
+readonly GCC=16 CLANG=22 NODE=26 JAVA=25 MAVEN=3.10
 
 has() { type -P "$1" >/dev/null; }
 
@@ -19,6 +20,12 @@ any_exists() {
     local path
     for path; do [ ! -e "$path" ] || return 0; done
     return 1
+}
+
+# is_current OLDEST COMMAND...: whether the first version that the command prints is at least OLDEST.
+is_current() {
+    [[ $("${@:2}" 2>/dev/null) =~ [0-9]+(\.[0-9]+)* ]] &&
+        printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort --version-sort --check=quiet
 }
 
 has_rust() {
@@ -43,7 +50,7 @@ check_go() {
     arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
     need curl
     advice+=("Go $version or later is missing, which builds etcd's programs. Install it for this user:"
-        "  mkdir -p ~/sdk/go$version && curl -fL https://go.dev/dl/go$version.linux-$arch.tar.gz | tar -xz --strip-components=1 -C ~/sdk/go$version"
+        "  mkdir -p ~/sdk/go$version && curl -fL https://go.dev/dl/go$version.0.linux-$arch.tar.gz | tar -xz --strip-components=1 -C ~/sdk/go$version"
         "  export PATH=~/sdk/go$version/bin:\$PATH")
 }
 
@@ -54,25 +61,58 @@ has_libclang() {
         any_exists /usr/{lib,lib64,lib/llvm-*/lib}/clang/*/include/stddef.h
 }
 
+readonly TOOLCHAIN="  scripts/toolchain.sh ~/sdk/toolchain && export PATH=~/sdk/toolchain/bin:\$PATH"
+
+check_cxx() {
+    has c++ || return 0
+    # shellcheck disable=SC2086 # CXX may have several words, as in `ccache g++`
+    ${CXX:-c++} -std=c++23 -fsyntax-only -x c++ - 2>/dev/null <<<"#if __GNUC__ < $GCC && __clang_major__ < $CLANG
+#error
+#endif" && return
+    advice+=("${CXX:-c++} is older than GCC $GCC and Clang $CLANG. Name a newer one in CXX, or install GCC $GCC for this user with micromamba:"
+        "$TOOLCHAIN")
+}
+
 check_compilers() {
     check_rust
     need make
     need c++ g++
-    # shellcheck disable=SC2086 # CXX may have several words, as in `ccache g++`
-    if has c++ && ! ${CXX:-c++} -std=c++20 -fsyntax-only -x c++ - <<<'enum class A { a }; using enum A;' 2>/dev/null; then
-        advice+=("${CXX:-c++} can't compile C++20, which RocksDB needs. Install GCC 11, Clang 13 or later, and name it in CXX.")
-    fi
+    check_cxx
     has_libclang || missing+=(libclang-dev)
     # Without clang the first build takes two minutes longer.
-    has clang++ || optional+=(clang)
+    scripts/clang.sh >/dev/null || optional+=("clang-$CLANG")
 }
 
-need_venv() { python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv); }
+check_python() {
+    local version
+    version=$(<.python-version)
+    if is_current "$version" python3 --version; then
+        python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+    else
+        advice+=("Python $version or later is missing. Install it for this user with micromamba:" "$TOOLCHAIN")
+    fi
+}
 
-# Updates the package lists only once.
+check_node() {
+    { is_current $NODE node --version && has npm; } ||
+        advice+=("Node.js $NODE or later is missing, or its npm. Install them from https://nodejs.org/en/download")
+}
+
+check_java() {
+    is_current $JAVA javac --version ||
+        advice+=("The JDK of Java $JAVA or later is missing. Install it from https://adoptium.net")
+    is_current $MAVEN mvn --batch-mode --version ||
+        advice+=("Maven $MAVEN or later is missing. Install it from https://maven.apache.org")
+}
+
+# Debian's libclang-dev is an older version, and only for distributions that lack ours.
+choose_libclang() {
+    if apt-cache show "libclang-$CLANG-dev" >/dev/null 2>&1; then
+        missing=("${missing[@]/#libclang-dev/libclang-$CLANG-dev}")
+    fi
+}
+
 install() {
-    [ -n "${updated:-}" ] || apt-get update -qq
-    updated=yes
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" >/dev/null
 }
 
@@ -86,16 +126,15 @@ install_command() {
     elif has dnf; then
         command="${sudo}dnf install"
         names=([g++]=gcc-c++ [libclang-dev]=clang-devel [procps]=util-linux [python3-venv]=python3
-            [shellcheck]=ShellCheck [default-jdk-headless]=java-devel [postgresql]=postgresql-server)
+            [shellcheck]=ShellCheck [postgresql]=postgresql-server)
     elif has zypper; then
         command="${sudo}zypper install"
         names=([g++]=gcc-c++ [libclang-dev]=clang-devel [procps]=util-linux [python3-venv]=python3
-            [shellcheck]=ShellCheck [default-jdk-headless]=java-devel [postgresql]=postgresql-server
-            [protobuf-compiler]=protobuf-devel)
+            [shellcheck]=ShellCheck [postgresql]=postgresql-server [protobuf-compiler]=protobuf-devel)
     elif has pacman; then
         command="${sudo}pacman -S --needed"
         names=([g++]=gcc [libclang-dev]=clang [procps]=util-linux [python3]=python [python3-venv]=python
-            [default-jdk-headless]=jdk-openjdk [protobuf-compiler]=protobuf)
+            [protobuf-compiler]=protobuf)
     else
         command="their names in Debian are:"
     fi
@@ -120,32 +159,41 @@ test)
 lint)
     check_go
     need shellcheck
-    need npm
-    need_venv
+    check_node
+    check_python
     ;;
 clients)
     check_go
-    need java default-jdk-headless
+    check_java
+    check_node
+    check_python
     any_exists /usr/lib/postgresql/*/bin/initdb || missing+=(postgresql)
-    need mvn maven
-    need npm
     need protoc protobuf-compiler
-    need_venv
     ;;
-browser) for program in npm chromium nginx; do PATH=$PATH:/usr/sbin need $program; done ;;
+browser)
+    check_node
+    for program in chromium nginx; do PATH=$PATH:/usr/sbin need $program; done
+    ;;
 *) echo "usage: scripts/deps.sh [build|go|test|lint|clients|browser]" >&2 && exit 2 ;;
 esac
 
 if [ ${#advice[@]} = 0 ] && has apt-get && [ "$(id -u)" = 0 ]; then
-    if [ ${#optional[@]} -gt 0 ]; then
-        install --no-install-recommends "${optional[@]}" 2>/dev/null ||
-            echo "continuing without ${optional[*]}: the installation failed"
-    fi
+    # One unreachable source is an error, but the others may have the packages.
+    [ $((${#optional[@]} + ${#missing[@]})) = 0 ] || apt-get update -qq || true
+    # One at a time, so that a package which this distribution lacks doesn't hold up the others.
+    for package in "${optional[@]}"; do
+        install --no-install-recommends "$package" 2>/dev/null ||
+            echo "continuing without $package: the installation failed"
+    done
     if [ ${#missing[@]} -gt 0 ]; then
+        choose_libclang
         echo "installing: ${missing[*]}"
         install "${missing[@]}"
+        # The distribution's compiler may be too old.
+        [ "$task" = go ] || check_cxx
     fi
 elif [ ${#missing[@]} -gt 0 ]; then
+    choose_libclang
     advice=("Packages are missing. Install them:" "  $(install_command "${missing[@]}")" "${advice[@]}")
 fi
 if [ ${#advice[@]} -gt 0 ]; then

@@ -58,7 +58,7 @@ fn all_old_compilers_are_reported_at_once() {
             ("go", others),
             ("c++", others),
         ]);
-        for remedy in ["sh.rustup.rs", "go.dev/dl", "GCC 11"] {
+        for remedy in ["sh.rustup.rs", "go.dev/dl", "GCC 16"] {
             assert_eq!(text.contains(remedy), is_old, "{text}");
         }
     }
