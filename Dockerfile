@@ -2,16 +2,21 @@
 # in etcd's official image, so the same command lines and volumes work.
 # It builds for x86-64 and arm64.
 
-FROM golang:1.26-bookworm AS go
+FROM golang:1.27-trixie AS go
+FROM mambaorg/micromamba:2 AS micromamba
 
 # The same build as for the archive and the package. Go compiles the load generator for the profile.
-FROM rust:1.95-bookworm AS build
+# Debian 12, because a binary that is linked with a newer glibc doesn't start on RHEL 9.
+FROM rust:1.100-bookworm AS build
 COPY --from=go /usr/local/go /usr/local/go
-ENV PATH=$PATH:/usr/local/go/bin
+ENV PATH=/opt/toolchain/bin:$PATH:/usr/local/go/bin
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends g++ clang libclang-dev python3 \
+    && apt-get install -y --no-install-recommends clang-22 libclang-22-dev \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
+COPY .python-version .
+COPY scripts/toolchain.sh scripts/
+RUN --mount=from=micromamba,source=/bin/micromamba,target=/usr/local/bin/micromamba scripts/toolchain.sh /opt/toolchain
 COPY . .
 # Without this argument, the commit comes from .git or from the source archive.
 ARG STERNPOST_GIT_SHA
@@ -23,7 +28,7 @@ FROM scratch AS archive
 COPY --from=build /src/sternpost-*.tar.gz /
 
 # The files of the image, including links and empty data directories.
-FROM --platform=$BUILDPLATFORM golang:1.26-bookworm AS files
+FROM --platform=$BUILDPLATFORM golang:1.27-trixie AS files
 WORKDIR /src
 COPY conformance/reference .
 # The original etcdctl, for backups and probes that run it inside the container.
@@ -35,7 +40,7 @@ RUN tar -xzf /archive/*.tar.gz -C /image/usr/local --strip-components=1 \
         --wildcards '*/bin' '*/copyright' '*/THIRD-PARTY-NOTICES' \
     && install -d -m 0775 /image/var/lib/etcd /image/var/etcd
 
-FROM gcr.io/distroless/cc-debian12
+FROM gcr.io/distroless/cc-debian13
 # `nonroot` (65532) writes to the data directories as their owner, and root without capabilities
 # through their group. Other users can enter them, to reach a volume below.
 COPY --from=files --chown=nonroot:root /image/var /var

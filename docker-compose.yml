@@ -69,7 +69,7 @@ services:
       - m3:/var/lib/etcd
 
   prometheus:
-    image: prom/prometheus:v3.5.0
+    image: prom/prometheus:v3.17.0
     restart: unless-stopped
     ports:
       - "127.0.0.1:9090:9090"
@@ -79,7 +79,7 @@ services:
       - prometheus:/prometheus
 
   grafana:
-    image: grafana/grafana:12.1.0
+    image: grafana/grafana:13.3.1
     restart: unless-stopped
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"

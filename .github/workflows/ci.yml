@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -28,13 +28,13 @@ jobs:
   # The README's commands on a current distribution, without root and micromamba.
   ordinary-user:
     runs-on: ubuntu-24.04
-    container: { image: "debian:13", options: --init }
+    container: { image: "gcc:16-trixie", options: --init }
     timeout-minutes: 90
     steps:
       - run: |
           apt-get update
-          apt-get install -y curl g++ git golang-go libclang-dev make procps python3 rustup
-      - uses: actions/checkout@v4
+          apt-get install -y curl git golang-go libclang-dev make procps python3 rustup
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -47,7 +47,7 @@ jobs:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup

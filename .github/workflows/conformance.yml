@@ -22,10 +22,10 @@ jobs:
           - { runner: ubuntu-24.04-arm, arch: arm64 }
     runs-on: ${{ matrix.runner }}
     # A binary needs the glibc that it was built with, and the runner's is too new for RHEL 9.
-    container: { image: "rust:1-bookworm", options: --init }
+    container: { image: "rust:1.100-bookworm", options: --init }
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The checkout belongs to the runner's user, and the container runs as root.
@@ -33,7 +33,7 @@ jobs:
       - uses: ./.github/actions/setup
       # One call of make, so that the binary is built once, then tried and packed.
       - run: make shipped dist deb
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.arch }}
           if-no-files-found: error
@@ -48,9 +48,12 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - id: list
         run: echo "names=$(python3 -B conformance/release --list)" >>"$GITHUB_OUTPUT"
 
@@ -64,13 +67,26 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - uses: actions/download-artifact@v4
+      - if: matrix.part == 'ecosystem'
+        uses: actions/setup-java@v6
+        with:
+          distribution: temurin
+          java-version: 25
+      - if: matrix.part == 'ecosystem'
+        name: Let the runner's Maven fetch a newer one
+        env:
+          VERSION: 3.10.3
+        run: |
+          mvn --batch-mode --quiet dependency:copy "-Dartifact=org.apache.maven:apache-maven:$VERSION:tar.gz:bin" "-DoutputDirectory=$RUNNER_TEMP"
+          tar --extract --file "$RUNNER_TEMP/apache-maven-$VERSION-bin.tar.gz" --directory "$RUNNER_TEMP"
+          echo "$RUNNER_TEMP/apache-maven-$VERSION/bin" >>"$GITHUB_PATH"
+      - uses: actions/download-artifact@v8
         with:
           name: amd64
       # Some tests run the binary and Patroni as other users, who can't enter the runner's home.
@@ -83,7 +99,7 @@ jobs:
           sudo --preserve-env env "PATH=$PATH"
           make conformance BINARY=/opt/sternpost/bin/sternpost PARTS=${{ matrix.part }} SCALE=${{ inputs.scale }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: log-${{ matrix.part }}
           path: |

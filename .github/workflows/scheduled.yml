@@ -22,12 +22,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - if: matrix.target == 'arm64'
-        run: |
-          sudo apt-get install -y g++-aarch64-linux-gnu qemu-user
-          rustup target add aarch64-unknown-linux-gnu
+        run: sudo apt-get install -y g++-aarch64-linux-gnu qemu-user
       - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.target }}

@@ -37,6 +37,7 @@ bootstrap() {
 fetch() {
     mkdir -p "$SHARE/bin"
     once "$BED/tree" bootstrap
+    # Not the latest releases, but compiled ones from conda-forge. kubeadm's steps start from etcd 3.6.
     once "$SHARE/kubernetes" micromamba create -y -q -r "$BED/mamba" -p "$SHARE/kubernetes" -c conda-forge \
         kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4.2 coredns=1.8.4
     rm -rf "$BED/mamba"

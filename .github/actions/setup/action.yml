@@ -1,5 +1,5 @@
 name: Set up
-description: Installs the compilers and micromamba, and restores the compiled RocksDB
+description: Installs the compilers, Python, Node.js and micromamba, and restores the compiled RocksDB
 runs:
   using: composite
   steps:
@@ -9,17 +9,25 @@ runs:
         sudo=$(command -v sudo || true)
         $sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /usr/share/swift /opt/hostedtoolcache/CodeQL
         $sudo apt-get update
-        $sudo apt-get install -y clang libclang-dev
+        $sudo apt-get install -y clang-22 libclang-22-dev || $sudo apt-get install -y libclang-dev
         rustup toolchain install
       shell: bash
-    - uses: actions/setup-go@v5
+    - uses: actions/setup-go@v7
       with:
         go-version-file: conformance/reference/go.mod
         cache-dependency-path: conformance/reference/go.sum
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
-    - uses: actions/cache@v4
+    - run: |
+        scripts/toolchain.sh "$RUNNER_TEMP/toolchain"
+        echo "$RUNNER_TEMP/toolchain/bin" >>"$GITHUB_PATH"
+      shell: bash
+    - uses: actions/setup-node@v7
+      with:
+        node-version: 26
+        package-manager-cache: false
+    - uses: actions/cache@v6
       with:
         path: ~/.cache/sternpost/libraries
-        key: libraries-${{ github.job }}-${{ runner.arch }}-${{ hashFiles('scripts/libraries.sh') }}
+        key: libraries-${{ github.job }}-${{ runner.arch }}-${{ hashFiles('scripts/libraries.sh', 'scripts/toolchain.sh') }}

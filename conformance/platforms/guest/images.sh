@@ -16,8 +16,9 @@ start_docker() {
 make_stand_ins() {
     local program version bin=/share/kubernetes/bin
     docker image inspect "$(base gcr.io)" "$(base golang)" >/dev/null || import_bases
-    # This BuildKit looks for the image of the stage that an archive skips.
+    # This BuildKit looks for the images of the stages that an archive skips.
     docker tag "$(base golang)" "$(base rust)"
+    docker tag "$(base golang)" "$(base mambaorg)"
     version=$(kubeadm version -o short)
     for program in kube-{apiserver,controller-manager,scheduler}; do
         wrap "$program:${version%%[-+]*}" '' "$bin/$program"
