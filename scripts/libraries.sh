@@ -14,7 +14,7 @@ cd "$(dirname "$0")/.."
 
 # The versions that are known to compile this way.
 ROCKSDB='librocksdb-sys-0.19.0+11.8.1'
-JEMALLOC='tikv-jemalloc-sys-0.7.1+5.3.1-0-g81034ce1f1373e37dc865038e1bc8eeecf559ce8'
+JEMALLOC='tikv-jemalloc-sys-0.8.0+5.4.0-1-g27ab18cd0c6e61b78bd38b900d106509f257fd72'
 PARTS=6
 SETTINGS=.cargo/libraries.toml
 
@@ -66,7 +66,7 @@ flags=(-O2 "${common[@]}" "${processor[@]}" -std=c++20 -include cstdint
     -DNDEBUG=1 -DLZ4=1 -DZSTD=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
     -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)
 # Clang takes half as long as GCC.
-compiler=${CXX:-$(command -v clang++ || echo c++)}
+compiler=${CXX:-$(scripts/clang.sh || echo c++)}
 # On two cores, two parts save another quarter of the time, because less code is compiled twice.
 # Each needs 1.2 GB of memory.
 [[ $compiler == *clang* && $(nproc) -le 2 ]] && PARTS=2

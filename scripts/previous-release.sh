@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-previous=963efdb6
+previous=afb52450
 # `--chart DIR [COMMIT]` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
     git archive "${3:-$previous}" deploy | tar -x -C "$2"
@@ -15,7 +15,13 @@ commit=${1:-$previous}
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/sternpost/releases
 binary=$cache/$commit/sternpost
 
-native_versions() { grep -A1 -E '^name = "(librocksdb-sys|tikv-jemalloc-sys)"' "$1"; }
+# shared CRATE VARIABLES: prints our settings for a library that is compiled already, if the release
+# uses the same version of it.
+shared() {
+    local ours theirs
+    ours=$(grep -A1 "^name = \"$1\"" Cargo.lock) theirs=$(grep -A1 "^name = \"$1\"" "$work/Cargo.lock")
+    if [[ -f .cargo/libraries.toml && $ours == "$theirs" ]]; then grep "^$2" .cargo/libraries.toml; fi
+}
 
 # Several tests may ask at once.
 mkdir -p "$cache"
@@ -29,12 +35,9 @@ if [ ! -x "$binary" ]; then
     work=$cache/$commit/source
     mkdir -p "$work"
     git archive "$commit" | tar -x -C "$work"
-    # Link the libraries that are compiled already, if the release uses the same versions.
-    settings=()
-    if [ -f .cargo/libraries.toml ] && [ "$(native_versions Cargo.lock)" = "$(native_versions "$work/Cargo.lock")" ]; then
-        settings=(--config "$PWD/.cargo/libraries.toml")
-    fi
-    (cd "$work" && CARGO_INCREMENTAL=0 cargo build "${settings[@]}" --locked --target-dir target -p sternpost-server --bin sternpost >&2)
+    cp rust-toolchain.toml "$work/"
+    { echo '[env]' && shared librocksdb-sys ROCKSDB_ && shared tikv-jemalloc-sys JEMALLOC_; } >"$work/libraries.toml"
+    (cd "$work" && CARGO_INCREMENTAL=0 cargo build --config libraries.toml --locked --target-dir target -p sternpost-server --bin sternpost >&2)
     mv "$work/target/debug/sternpost" "$binary"
     rm -rf "$work"
 fi

@@ -23,7 +23,7 @@ fn main() {
     }
     cc::Build::new()
         .cpp(true)
-        .std("c++20")
+        .std("c++23")
         .warnings(false)
         // Release builds of RocksDB have no type information for a subclass to refer to.
         .flag("-fno-rtti")

@@ -32,7 +32,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
     - --watch-progress-notify-interval=5s
-    image: registry.k8s.io/etcd:3.7.4-0
+    image: registry.k8s.io/etcd:3.7.5-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

@@ -1,7 +1,7 @@
 //! The etcd v3 API, and Sternpost's own messages for log entries, peers and stored records.
 //!
 //! The code is generated from `proto/etcd` (names, numbers and types of etcd
-//! 3.7.4) and from `proto/internal` (our own messages).
+//! 3.7.5) and from `proto/internal` (our own messages).
 //!
 //! Keys and values are `bytes::Bytes`: a decoded field is a slice of the buffer
 //! that it was decoded from, and keeps the whole buffer in memory. Copy a field

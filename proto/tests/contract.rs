@@ -1,6 +1,6 @@
-//! Compares the API with that of etcd 3.7.4.
+//! Compares the API with that of etcd 3.7.5.
 //!
-//! `data/*.tsv` list every message, field, enum value, RPC and gateway path of etcd 3.7.4. Our
+//! `data/*.tsv` list every message, field, enum value, RPC and gateway path of etcd 3.7.5. Our
 //! descriptors must contain exactly these items.
 
 use prost::Message as _;

@@ -1,13 +1,13 @@
 //! Locates the programs under test.
 //!
-//! `STERNPOST_BIN` names the Sternpost binary. By default it is taken from the directory that the
-//! tests were built into. `STERNPOST_REFERENCE_BIN` names the directory of the reference etcd
-//! (default: `conformance/reference/bin`). The other
-//! third-party programs are there too.
+//! `STERNPOST_BIN` names the Sternpost binary. The default is the development build in cargo's
+//! target directory. `STERNPOST_REFERENCE_BIN` names the directory of the reference etcd (default:
+//! `conformance/reference/bin`). The other third-party programs are there too.
 
 use std::env;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 /// The server implementation under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,8 +47,8 @@ impl Kind {
 /// When the binary is missing: build it with `make build`.
 #[must_use]
 pub fn sternpost() -> PathBuf {
-    let path = env::var_os("STERNPOST_BIN");
-    let path = path.map_or_else(|| built_binary("sternpost"), PathBuf::from);
+    static BUILT: LazyLock<PathBuf> = LazyLock::new(|| target_dir().join("debug/sternpost"));
+    let path = env::var_os("STERNPOST_BIN").map_or_else(|| BUILT.clone(), PathBuf::from);
     existing(path, "make build")
 }
 
@@ -178,17 +178,18 @@ fn reference_dir() -> PathBuf {
     dir.map_or_else(|| conformance_dir().join("reference/bin"), PathBuf::from)
 }
 
-/// The path of a binary that was built together with the tests. Test executables are in
-/// `target/debug/deps`, and binaries are one directory up.
-fn built_binary(name: &str) -> PathBuf {
-    let me = env::current_exe().expect("a running program knows its own path");
-    let mut dir = me.parent().expect("an executable is in a directory");
-    if dir.ends_with("deps") {
-        dir = dir
-            .parent()
-            .expect("deps is inside the profile's directory");
-    }
-    dir.join(name)
+/// Asks cargo where it puts the binaries. The path of a test's own executable doesn't tell.
+fn target_dir() -> PathBuf {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
+        .current_dir(root())
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("cargo starts");
+    let metadata: serde_json::Value =
+        serde_json::from_slice(&output.stdout).expect("cargo describes the workspace");
+    let dir = metadata["target_directory"].as_str();
+    dir.expect("cargo names its target directory").into()
 }
 
 fn existing(path: PathBuf, how: &str) -> PathBuf {

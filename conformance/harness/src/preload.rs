@@ -37,7 +37,15 @@ pub fn library(source: &str, options: &[String], dir: &Path) -> PathBuf {
     let source = binaries::conformance_dir().join(source);
     let library = dir.join("preload.so");
     let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
+        .args([
+            "-std=gnu23",
+            "-shared",
+            "-fPIC",
+            "-O1",
+            "-Wall",
+            "-Werror",
+            "-o",
+        ])
         .args([&library, &source])
         .args(options)
         .arg("-ldl")

@@ -121,7 +121,7 @@ impl Iterator for &Seeds {
             seed = self.at(nth);
             seed.map(|_| nth + 1)
         };
-        self.taken.fetch_update(Relaxed, Relaxed, take).ok()?;
+        self.taken.try_update(Relaxed, Relaxed, take).ok()?;
         seed.inspect(|seed| note("SEED", &seed.to_string()))
     }
 }

@@ -1,6 +1,8 @@
 //! Masks values in JSON responses that differ between any two servers.
 
+use serde::de::IgnoredAny;
 use serde_json::Value;
+use tonic::Code;
 
 /// Fields with ids, terms, sizes, tokens and URLs of a server.
 const SERVER_SPECIFIC: [&str; 14] = [
@@ -42,6 +44,23 @@ pub fn mask(value: Value) -> Value {
         // build.
         Value::String(text) => Value::String(text.replace('\u{a0}', " ")),
         other => other,
+    }
+}
+
+/// Whether the first value of a request's body is not valid JSON.
+pub fn has_syntax_error(request: &str) -> bool {
+    let mut values = serde_json::Deserializer::from_str(request).into_iter::<IgnoredAny>();
+    values.next().is_some_and(|first| first.is_err())
+}
+
+/// Keeps only the code of a syntax error, because etcd's words depend on the Go that built it.
+pub fn mask_wording(response: &mut Value) {
+    if response["code"] == Code::InvalidArgument as i32 {
+        for name in ["message", "error"] {
+            if let Some(text) = response.get_mut(name) {
+                *text = "a syntax error".into();
+            }
+        }
     }
 }
 

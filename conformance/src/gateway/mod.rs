@@ -15,7 +15,7 @@ pub mod versions;
 pub mod websocket;
 
 use crate::{http, target::Target};
-use mask::mask;
+use mask::{has_syntax_error, mask, mask_wording};
 use serde_json::Value;
 
 pub use stream::StreamedResponses;
@@ -66,8 +66,12 @@ pub fn send_request(
     let headers = HEADERS.into_iter();
     let headers =
         headers.filter_map(|name| answer.header(name).map(|value| (name, value.to_owned())));
-    let body =
+    let is_malformed = has_syntax_error(body);
+    let mut body =
         serde_json::from_str(&answer.body).map_or_else(|_| Value::from(answer.body.as_str()), mask);
+    if is_malformed {
+        mask_wording(&mut body);
+    }
     GatewayResponse {
         status: answer.status,
         headers: headers.collect(),

@@ -1,4 +1,4 @@
-//! The unmodified etcdctl 3.7.4 prints the same output for Sternpost as for etcd.
+//! The unmodified etcdctl 3.7.5 prints the same output for Sternpost as for etcd.
 
 use sternpost_conformance::etcdctl;
 use sternpost_conformance::target::{Kind, Plan, Target};

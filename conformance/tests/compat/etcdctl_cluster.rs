@@ -1,4 +1,4 @@
-//! The unmodified etcdctl 3.7.4 prints the same output for a Sternpost cluster as for an etcd
+//! The unmodified etcdctl 3.7.5 prints the same output for a Sternpost cluster as for an etcd
 //! cluster.
 
 use sternpost_conformance::cluster::Plan;

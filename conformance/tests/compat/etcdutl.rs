@@ -1,4 +1,4 @@
-//! When it is invoked as `etcdutl`, Sternpost behaves like the offline tool of etcd 3.7.4. It
+//! When it is invoked as `etcdutl`, Sternpost behaves like the offline tool of etcd 3.7.5. It
 //! accepts the same command lines, and has the same exit codes and output. It also prints the
 //! messages on stderr that scripts wait for.
 

@@ -86,3 +86,8 @@ fn data_snapshot_and_backups_of_628a3ba9_open_whole() {
 fn data_snapshot_and_backups_of_963efdb6_open_whole() {
     assert_opens("963efdb6", &["snapshot.db", "backups"]);
 }
+
+#[test]
+fn data_snapshot_and_backups_of_afb52450_open_whole() {
+    assert_opens("afb52450", &["snapshot.db", "backups"]);
+}

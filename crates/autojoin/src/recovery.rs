@@ -9,6 +9,7 @@ use crate::{
 use anyhow::{Context as _, anyhow, bail};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 use sternpost_config::Url;
+use sternpost_process::text::escape;
 use sternpost_proto::internal::{
     self as pb, ArchiveEnd, Node, PeerStatus, join_client::JoinClient,
 };
@@ -72,7 +73,7 @@ impl Recovery {
                 None if it.has_retired_data => "retired data".to_owned(),
                 None => "no data".to_owned(),
             };
-            format!("{}: {data}\n", it.name.escape_debug())
+            format!("{}: {data}\n", escape(it.name.as_bytes()))
         });
         let mut lines: Vec<String> = lines.collect();
         lines.sort_unstable();
@@ -101,7 +102,7 @@ impl Recovery {
     /// Describes the recovery, or says why it is unsafe or unnecessary.
     pub fn plan(&self) -> anyhow::Result<String> {
         let (member, missing) = choose(&self.survey, self.options.missing_are_lost)?;
-        let name = member.name.escape_debug();
+        let name = escape(member.name.as_bytes());
         let mut plan = match self.state_to_restore(member)? {
             Some(end) => format!(
                 "{name} will restore revision {} from the backups, and restart as the only member of a cluster with a new ID. The others will join it and copy its data.\n\
@@ -192,7 +193,7 @@ impl Recovery {
             client.retire(pb::RetireRequest { member_id }).await.map_err(|status| {
                 anyhow!(
                     "the backups are restored, but {} keeps the old cluster's data: {}; empty the volumes of the old cluster's members",
-                    other.name.escape_debug(),
+                    escape(other.name.as_bytes()),
                     cause(&status)
                 )
             })?;
@@ -263,7 +264,7 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> anyhow::Result<(&PeerStatu
     if source.is_leaving {
         bail!(
             "{} has the newest data, but a scale-down is stopping it: scale up again, then repeat the command",
-            source.name.escape_debug()
+            escape(source.name.as_bytes())
         );
     }
     let is_known = |voter: &Node| {

@@ -13,10 +13,8 @@ use serde_json::Value;
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _, time::Duration};
 use sternpost_backup::Retention;
 use sternpost_config::parse_bytes;
-use sternpost_inspect::{
-    escape,
-    rules::{kind_name, resolve},
-};
+use sternpost_inspect::rules::{kind_name, resolve};
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{
     ChangeLimitsRequest, LimitRule, LimitsResponse, limit_rule::Kind,
 };

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 use sternpost_config::parse_duration;
-use sternpost_inspect::escape;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{TrafficRequest, TrafficResponse, TrafficRow};
 
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";

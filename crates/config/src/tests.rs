@@ -1,4 +1,4 @@
-//! Parsing of command line, variables and config file. Expected errors are those of etcd 3.7.4, as
+//! Parsing of command line, variables and config file. Expected errors are those of etcd 3.7.5, as
 //! observed on a running server.
 
 use super::{flags::FLAGS, sources::Loaded, *};
@@ -29,11 +29,11 @@ fn refused(line: &str, variables: &[(&str, &str)]) -> (i32, String) {
     }
 }
 
-/// Existing command lines may contain any flag of version 0.1, so all of those flags must still be
-/// accepted. The test file lists each flag with its default in that version.
+/// Existing command lines may contain any flag of a release, so all of those flags must still be
+/// accepted. The test file lists each flag up to afb52450, with its default.
 #[test]
 fn no_flag_of_an_earlier_version_is_missing() {
-    for line in include_str!("../testdata/flags-0.1.txt").lines() {
+    for line in include_str!("../testdata/flags-released.txt").lines() {
         let stop = load(&[format!("--{line}")], &[]).err();
         let is_known = !matches!(stop, Some(EarlyExit::Usage(_)));
         assert!(is_known, "--{line}: {stop:?}");
@@ -548,7 +548,7 @@ fn help_lists_every_flag_and_version_matches_etcd() {
     assert!(
         refused("--version", &[])
             .1
-            .starts_with("etcd Version: 3.7.4\n")
+            .starts_with("etcd Version: 3.7.5\n")
     );
     assert!(given("--version=false --name m1", &[]).is_ok());
 }

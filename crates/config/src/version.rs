@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 /// Sternpost's version. Between releases it ends in `-dev`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The etcd version whose behaviour this server implements.
-pub const ETCD_VERSION: &str = "3.7.4";
+pub const ETCD_VERSION: &str = "3.7.5";
 /// The cluster version. Only major and minor are significant.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn version_output_has_etcd_format() {
         let lines = lines();
-        assert!(lines.starts_with("etcd Version: 3.7.4\nGit SHA: "));
+        assert!(lines.starts_with("etcd Version: 3.7.5\nGit SHA: "));
         assert!(
             lines.contains("\nGo Version: ")
                 && lines.contains("\nGo OS/Arch: ")

@@ -13,6 +13,7 @@ use std::{
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::ClientUsage;
 
 /// The table's capacity. When the table is full, the least active clients without an open call are
@@ -56,7 +57,7 @@ impl Clients {
             .entry(if fits { name } else { Name::Others })
             .or_insert_with_key(|name| {
                 let client = match name {
-                    Name::User(user) => format!("user {}", crate::escape(user.as_bytes())),
+                    Name::User(user) => format!("user {}", escape(user.as_bytes())),
                     Name::Address(Some(address)) => address.to_canonical().to_string(),
                     Name::Address(None) => "Unix socket".to_owned(),
                     Name::Others => "others".to_owned(),

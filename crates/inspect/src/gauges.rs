@@ -1,7 +1,8 @@
 //! Exports the largest prefixes and the most active clients as metrics.
 
-use crate::prefix::{escape, is_group};
+use crate::prefix::is_group;
 use prometheus::{GaugeVec, Opts};
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::UsageResponse;
 
 const TOP: usize = 20;

@@ -8,7 +8,7 @@
 //! - [`browse`], [`search`] and [`history`] read keys for the [`console`].
 //!
 //! Memory use is bounded, regardless of the number of keys and clients. Keys are arbitrary user
-//! input: [`escape`] them before displaying them.
+//! input: [`escape`](sternpost_process::text::escape) them before displaying them.
 
 mod browse;
 mod caller;
@@ -28,7 +28,7 @@ pub use browse::{browse, history, search};
 pub use caller::{Caller, ClientName};
 pub use census::UsageScan;
 pub use clients::{ClientMeter, merge_clients};
-pub use prefix::{escape, group, is_within, overlaps, parent, range_of};
+pub use prefix::{group, is_within, overlaps, parent, range_of};
 pub use tally::KeyTally;
 pub use usage::Usage;
 

@@ -1,6 +1,7 @@
 //! Treats keys as a tree, split at `/`.
 
-use std::{collections::BTreeSet, fmt::Write as _, sync::LazyLock};
+use std::{collections::BTreeSet, sync::LazyLock};
+use sternpost_process::text::escape;
 
 /// The maximum number of slashes in a prefix. Deeper prefixes are counted only as part of their
 /// parents.
@@ -130,34 +131,6 @@ pub fn group(key: &[u8]) -> &[u8] {
     of(key).take(slashes + 1).last().unwrap_or_default()
 }
 
-/// Converts bytes to text that is safe for terminals. Control characters, direction marks and
-/// invalid UTF-8 are replaced by escape sequences.
-pub fn escape(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter {
-                '"' | '\'' => text.push(letter),
-                _ if continues_word(&text, letter) => text.push(letter),
-                _ => text.extend(letter.escape_debug()),
-            }
-        }
-        for byte in chunk.invalid() {
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    }
-    text
-}
-
-/// Whether `letter` is visible after `text`. This includes the combining marks that scripts such as
-/// Devanagari and Thai need, which `char::escape_debug` would escape.
-fn continues_word(text: &str, letter: char) -> bool {
-    let is_invisible = matches!(letter, '\u{34f}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..);
-    text.ends_with(|last: char| !last.is_ascii())
-        && !is_invisible
-        && format!("a{letter}").escape_debug().count() == 2
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -233,20 +206,5 @@ mod tests {
         assert_eq!(range_of(b""), (vec![0], vec![0]));
         assert_eq!(range_of(b"a\xff").1, b"b");
         assert_eq!(range_of(b"\xff").1, [0]);
-    }
-
-    #[test]
-    fn combining_marks_stay_inside_words() {
-        assert_eq!(escape("/हिन्दी/ที่".as_bytes()), "/हिन्दी/ที่");
-        assert_eq!(
-            escape("/\u{301}ä\u{fe0f}ä\u{200d}".as_bytes()),
-            r"/\u{301}ä\u{fe0f}ä\u{200d}"
-        );
-    }
-
-    #[test]
-    fn escaped_text_cannot_control_a_terminal() {
-        let key = ["ä'\x1b[2J\n\u{202e}\\".as_bytes(), b"\xff"].concat();
-        assert_eq!(escape(&key), r"ä'\u{1b}[2J\n\u{202e}\\\xff");
     }
 }

@@ -1,6 +1,7 @@
 //! Checks the rules of `sternpost limit`, and puts them into words.
 
-use crate::{ClientName, escape};
+use crate::ClientName;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{ChangeLimitsRequest, LimitRule, limit_rule::Kind};
 use sternpost_storage::{
     feature_level,

@@ -185,11 +185,11 @@ mod tests {
         assert!(has("etcd_server_request_duration_seconds"));
     }
 
-    /// Users' dashboards and alerts depend on the metric names of version 0.1.
+    /// Users' dashboards and alerts depend on the metric names of the releases, up to afb52450.
     #[test]
     fn no_metric_of_an_earlier_version_is_missing() {
         let metrics = Metrics::new(MetricsLevel::Extensive);
-        for name in include_str!("../testdata/metrics-0.1.txt").lines() {
+        for name in include_str!("../testdata/metrics-released.txt").lines() {
             let other = IntGauge::new(name, "A second metric with this name.").unwrap();
             // Registering a duplicate name fails, so an error proves that the metric exists.
             let added = metrics.registry.scraped.register(Box::new(other));

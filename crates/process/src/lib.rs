@@ -1,5 +1,5 @@
 //! The process's interface to the operating system: logging, messages to the service manager,
-//! thread scheduling, limits of descriptors and memory, and progress reports.
+//! thread scheduling, limits of descriptors and memory, progress reports, and text for terminals.
 //!
 //! The server and all offline commands use this crate. It holds no member state.
 
@@ -11,3 +11,4 @@ pub mod logging;
 pub mod memory;
 pub mod progress;
 mod seccomp;
+pub mod text;

@@ -1,4 +1,5 @@
-//! Reproduces the error messages of Go's JSON packages.
+//! The errors of a request. Those about its fields have the messages of Go's `protojson`. Syntax
+//! errors have our own, because etcd's change with the version of Go that builds it.
 
 use std::fmt::Write as _;
 
@@ -7,19 +8,17 @@ use std::fmt::Write as _;
 pub struct JsonError(pub String);
 
 impl JsonError {
-    /// The error that `encoding/json` reports for an unexpected byte.
-    pub fn of_byte(byte: u8, context: &str) -> Self {
-        let shown = match byte {
-            b'\'' => "\\'".to_owned(),
-            b'"' => "\"".to_owned(),
-            _ => escaped(&char::from(byte).to_string()),
-        };
-        Self(format!("invalid character '{shown}' {context}"))
+    /// A byte that JSON's syntax doesn't allow at its place.
+    pub fn of_byte(byte: u8) -> Self {
+        Self(format!(
+            "invalid JSON: unexpected '{}'",
+            byte.escape_ascii()
+        ))
     }
 
-    /// The error that `encoding/json` reports if the input ends in the middle of a value.
+    /// Input that ends in the middle of a value.
     pub fn of_end() -> Self {
-        Self("unexpected EOF".to_owned())
+        Self("invalid JSON: unexpected end".to_owned())
     }
 
     /// An error in the format of Go's `protojson`.
@@ -63,16 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_shown_as_go_shows_them() {
-        let shown = |byte| JsonError::of_byte(byte, "here").0;
-        assert_eq!(shown(b'x'), "invalid character 'x' here");
-        assert_eq!(shown(b'\''), r"invalid character '\'' here");
-        assert_eq!(shown(b'"'), "invalid character '\"' here");
-        assert_eq!(shown(b'\\'), r"invalid character '\\' here");
-        assert_eq!(shown(b'\n'), r"invalid character '\n' here");
-        assert_eq!(shown(0), r"invalid character '\x00' here");
-        assert_eq!(shown(0x85), r"invalid character '\u0085' here");
-        assert_eq!(shown(0xe9), "invalid character 'é' here");
-        assert_eq!(quoted("a\"b"), r#""a\"b""#);
+    fn strings_are_quoted_as_go_quotes_them() {
+        assert_eq!(quoted("a\"b\\\n\0\u{85}é"), r#""a\"b\\\n\x00\u0085é""#);
     }
 }

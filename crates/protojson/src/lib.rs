@@ -1,7 +1,7 @@
 //! Converts between JSON and protobuf's wire format, without an intermediate message.
 //!
 //! The behaviour matches Go's `protojson`, which etcd's gateway uses. This crate accepts the same
-//! input, ignores the same parts of it, and returns the same error messages.
+//! input, ignores the same parts of it, and returns the same messages for invalid fields.
 //!
 //! A request goes through `scan` (finds the end of a value and checks the syntax), `lexer` (splits
 //! it into tokens) and `parse` (encodes it as protobuf). `print` converts responses to JSON.

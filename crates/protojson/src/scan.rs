@@ -1,6 +1,4 @@
-//! Finds the end of a JSON value that arrives in pieces, and checks its syntax. The error messages
-//! match Go's `encoding/json`, because etcd's gateway parses a request with that package before it
-//! uses `protojson`.
+//! Finds the end of a JSON value that arrives in pieces, and checks its syntax.
 
 use super::go::JsonError;
 
@@ -38,8 +36,8 @@ enum ScanState {
     Escape,
     /// In a `\uXXXX` escape, with this many digits left.
     Hex(u8),
-    /// In `true`, `false` or `null`, after this many letters.
-    Literal(&'static str, usize),
+    /// In `true`, `false` or `null`, with these letters left.
+    Literal(&'static [u8]),
     Minus,
     Zero,
     Digits,
@@ -48,6 +46,15 @@ enum ScanState {
     Exponent,
     ExponentSign,
     ExponentDigits,
+}
+
+impl ScanState {
+    fn may_end_number(self) -> bool {
+        matches!(
+            self,
+            Self::Zero | Self::Digits | Self::Fraction | Self::ExponentDigits
+        )
+    }
 }
 
 /// An object or array whose end has not been reached.
@@ -98,16 +105,10 @@ impl Scanner {
     /// Whether the value is complete if the text ends here. Only a number needs this check: it has
     /// no closing delimiter.
     pub fn is_complete_at_eof(&self) -> bool {
-        let is_number = matches!(
-            self.state,
-            ScanState::Zero | ScanState::Digits | ScanState::Fraction | ScanState::ExponentDigits
-        );
-        is_number && self.open.is_empty()
+        self.state.may_end_number() && self.open.is_empty()
     }
 
     fn step(&mut self, byte: u8) -> Result<Step, JsonError> {
-        let refused = |context| Err(JsonError::of_byte(byte, context));
-        let hex = "in \\u hexadecimal character escape";
         self.state = match (self.state, byte) {
             (
                 ScanState::Value
@@ -120,51 +121,62 @@ impl Scanner {
             (ScanState::ValueOrEnd, b']') | (ScanState::NameOrEnd, b'}') => return Ok(self.close()),
             (ScanState::Value | ScanState::ValueOrEnd, _) => self.begin(byte)?,
             (ScanState::Name | ScanState::NameOrEnd, b'"') => ScanState::Text,
-            (ScanState::Name | ScanState::NameOrEnd, _) => {
-                return refused("looking for beginning of object key string");
-            }
             (ScanState::After, _) => return self.after(byte),
             (ScanState::Text, b'"') => return Ok(self.ended()),
             (ScanState::Text, b'\\') => ScanState::Escape,
-            (ScanState::Text, 0..b' ') => return refused("in string literal"),
-            (ScanState::Text, _) => ScanState::Text,
+            (ScanState::Text, b' '..) => ScanState::Text,
             (ScanState::Escape, b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => {
                 ScanState::Text
             }
             (ScanState::Escape, b'u') => ScanState::Hex(4),
-            (ScanState::Escape, _) => return refused("in string escape code"),
             (ScanState::Hex(1), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => ScanState::Text,
             (ScanState::Hex(n), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => ScanState::Hex(n - 1),
-            (ScanState::Hex(_), _) => return refused(hex),
-            (ScanState::Literal(word, read), _) => return self.literal(word, read, byte),
-            (_, _) => return self.number(byte),
+            (ScanState::Literal(&[last]), _) if byte == last => return Ok(self.ended()),
+            (ScanState::Literal([next, rest @ ..]), _) if byte == *next => ScanState::Literal(rest),
+            (ScanState::Minus, b'0') => ScanState::Zero,
+            (ScanState::Minus, b'1'..=b'9') | (ScanState::Digits, b'0'..=b'9') => ScanState::Digits,
+            (ScanState::Zero | ScanState::Digits, b'.') => ScanState::Point,
+            (ScanState::Point | ScanState::Fraction, b'0'..=b'9') => ScanState::Fraction,
+            (ScanState::Zero | ScanState::Digits | ScanState::Fraction, b'e' | b'E') => {
+                ScanState::Exponent
+            }
+            (ScanState::Exponent, b'+' | b'-') => ScanState::ExponentSign,
+            (
+                ScanState::Exponent | ScanState::ExponentSign | ScanState::ExponentDigits,
+                b'0'..=b'9',
+            ) => ScanState::ExponentDigits,
+            (state, _) if state.may_end_number() && self.open.is_empty() => {
+                return Ok(Step::AfterEnd);
+            }
+            (state, _) if state.may_end_number() => {
+                self.state = ScanState::After;
+                return self.step(byte);
+            }
+            _ => return Err(JsonError::of_byte(byte)),
         };
         Ok(Step::Inside)
     }
 
     fn begin(&mut self, byte: u8) -> Result<ScanState, JsonError> {
         Ok(match byte {
-            b'{' => self.open(OpenContainer::Name, byte, ScanState::NameOrEnd)?,
-            b'[' => self.open(OpenContainer::Array, byte, ScanState::ValueOrEnd)?,
+            b'{' => self.open(OpenContainer::Name, ScanState::NameOrEnd)?,
+            b'[' => self.open(OpenContainer::Array, ScanState::ValueOrEnd)?,
             b'"' => ScanState::Text,
             b'-' => ScanState::Minus,
             b'0' => ScanState::Zero,
             b'1'..=b'9' => ScanState::Digits,
-            b't' => ScanState::Literal("true", 1),
-            b'f' => ScanState::Literal("false", 1),
-            b'n' => ScanState::Literal("null", 1),
-            _ => return Err(JsonError::of_byte(byte, "looking for beginning of value")),
+            b't' => ScanState::Literal(b"rue"),
+            b'f' => ScanState::Literal(b"alse"),
+            b'n' => ScanState::Literal(b"ull"),
+            _ => return Err(JsonError::of_byte(byte)),
         })
     }
 
-    fn open(
-        &mut self,
-        what: OpenContainer,
-        byte: u8,
-        next: ScanState,
-    ) -> Result<ScanState, JsonError> {
+    fn open(&mut self, what: OpenContainer, next: ScanState) -> Result<ScanState, JsonError> {
         if self.open.len() == DEPTH_MAX {
-            return Err(JsonError::of_byte(byte, "exceeded max depth"));
+            return Err(JsonError(format!(
+                "invalid JSON: nested more than {DEPTH_MAX} deep"
+            )));
         }
         self.open.push(what);
         Ok(next)
@@ -188,73 +200,12 @@ impl Scanner {
         let Some(around) = self.open.last_mut() else {
             return Ok(Step::AfterEnd);
         };
-        let context = match (*around, byte) {
-            (OpenContainer::Name, b':') => {
-                *around = OpenContainer::Member;
-                self.state = ScanState::Value;
-                return Ok(Step::Inside);
-            }
-            (OpenContainer::Member, b',') => {
-                *around = OpenContainer::Name;
-                self.state = ScanState::Name;
-                return Ok(Step::Inside);
-            }
-            (OpenContainer::Array, b',') => {
-                self.state = ScanState::Value;
-                return Ok(Step::Inside);
-            }
+        (*around, self.state) = match (*around, byte) {
+            (OpenContainer::Name, b':') => (OpenContainer::Member, ScanState::Value),
+            (OpenContainer::Member, b',') => (OpenContainer::Name, ScanState::Name),
+            (OpenContainer::Array, b',') => (OpenContainer::Array, ScanState::Value),
             (OpenContainer::Member, b'}') | (OpenContainer::Array, b']') => return Ok(self.close()),
-            (OpenContainer::Name, _) => "after object key",
-            (OpenContainer::Member, _) => "after object key:value pair",
-            (OpenContainer::Array, _) => "after array element",
-        };
-        Err(JsonError::of_byte(byte, context))
-    }
-
-    fn literal(&mut self, word: &'static str, read: usize, byte: u8) -> Result<Step, JsonError> {
-        let expected = word.as_bytes()[read];
-        if byte != expected {
-            let expected = char::from(expected);
-            let context = format!("in literal {word} (expecting '{expected}')");
-            return Err(JsonError::of_byte(byte, &context));
-        }
-        if read + 1 == word.len() {
-            return Ok(self.ended());
-        }
-        self.state = ScanState::Literal(word, read + 1);
-        Ok(Step::Inside)
-    }
-
-    fn number(&mut self, byte: u8) -> Result<Step, JsonError> {
-        self.state = match (self.state, byte) {
-            (ScanState::Minus, b'0') => ScanState::Zero,
-            (ScanState::Minus, b'1'..=b'9') | (ScanState::Digits, b'0'..=b'9') => ScanState::Digits,
-            (ScanState::Minus, _) => return Err(JsonError::of_byte(byte, "in numeric literal")),
-            (ScanState::Zero | ScanState::Digits, b'.') => ScanState::Point,
-            (ScanState::Point | ScanState::Fraction, b'0'..=b'9') => ScanState::Fraction,
-            (ScanState::Point, _) => {
-                let context = "after decimal point in numeric literal";
-                return Err(JsonError::of_byte(byte, context));
-            }
-            (ScanState::Zero | ScanState::Digits | ScanState::Fraction, b'e' | b'E') => {
-                ScanState::Exponent
-            }
-            (ScanState::Exponent, b'+' | b'-') => ScanState::ExponentSign,
-            (
-                ScanState::Exponent | ScanState::ExponentSign | ScanState::ExponentDigits,
-                b'0'..=b'9',
-            ) => ScanState::ExponentDigits,
-            (ScanState::Exponent | ScanState::ExponentSign, _) => {
-                let context = "in exponent of numeric literal";
-                return Err(JsonError::of_byte(byte, context));
-            }
-            _ => {
-                self.state = ScanState::After;
-                return match byte {
-                    b' ' | b'\t' | b'\r' | b'\n' if !self.open.is_empty() => Ok(Step::Inside),
-                    _ => self.after(byte),
-                };
-            }
+            _ => return Err(JsonError::of_byte(byte)),
         };
         Ok(Step::Inside)
     }
@@ -315,30 +266,29 @@ mod tests {
     }
 
     #[test]
-    fn error_messages_match_go() {
-        for (text, refusal) in [
-            ("x", "'x' looking for beginning of value"),
-            ("{,", "',' looking for beginning of object key string"),
-            ("{\"a\",", "',' after object key"),
-            ("{\"a\":1 2", "'2' after object key:value pair"),
-            ("[1}", "'}' after array element"),
-            ("\"\n", r"'\n' in string literal"),
-            (r#""\x"#, "'x' in string escape code"),
-            (r#""\u00g"#, r"'g' in \u hexadecimal character escape"),
-            ("nil", "'i' in literal null (expecting 'u')"),
-            ("-a", "'a' in numeric literal"),
-            ("1.a", "'a' after decimal point in numeric literal"),
-            ("1ea", "'a' in exponent of numeric literal"),
-            ("[01", "'1' after array element"),
+    fn a_syntax_error_names_the_first_wrong_byte() {
+        for text in [
+            "x",
+            "{,",
+            "{\"a\",",
+            "{\"a\":1 2",
+            "[1}",
+            "\"\n",
+            r#""\x"#,
+            r#""\u00g"#,
+            "ni",
+            "nulL",
+            "-a",
+            "1.a",
+            "1ea",
+            "[01",
         ] {
-            assert_eq!(
-                end(text),
-                Err(format!("invalid character {refusal}")),
-                "{text}"
-            );
+            let wrong = text.as_bytes()[text.len() - 1].escape_ascii();
+            let refusal = format!("invalid JSON: unexpected '{wrong}'");
+            assert_eq!(end(text), Err(refusal), "{text}");
         }
         let deep = "[".repeat(DEPTH_MAX + 1);
-        let refusal = "invalid character '[' exceeded max depth";
+        let refusal = "invalid JSON: nested more than 10000 deep";
         assert_eq!(end(&deep), Err(refusal.to_owned()));
     }
 }

@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(all(&[" \n", " "]).await, []);
         let expected = ["{\"a\": 1}", "[]", "12"].map(|value| Ok(value.into()));
         assert_eq!(all(&[" {\"a\"", ": 1}\n[]1", "2"]).await, expected);
-        let cut = [Ok("{}".into()), Err("unexpected EOF".to_owned())];
+        let cut = [Ok("{}".into()), Err(JsonError::of_end().0)];
         assert_eq!(all(&["{}{"]).await, cut);
     }
 

@@ -97,8 +97,7 @@ impl Path {
         let mut location = if has_gateway && decode(&clean).is_some_and(|path| path == b"/v3") {
             GATEWAY.to_owned()
         } else if clean != self.escaped {
-            // Escape the path again although it is already escaped, because Go does so too.
-            escape(clean.as_bytes())
+            clean
         } else {
             return None;
         };
@@ -201,7 +200,7 @@ mod tests {
             ("/../../health//", Some("/health/")),
             ("/health/.", Some("/health")),
             ("//health?", Some("/health")),
-            ("//a%20b!", Some("/a%2520b%21")),
+            ("//a%20b!", Some("/a%20b!")),
             ("/v3", Some("/v3/")),
             ("/%763?a", Some("/v3/?a")),
             ("/v3/", None),

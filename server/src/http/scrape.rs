@@ -12,8 +12,9 @@ use std::{
     io::{self, Write as _},
     sync::Arc,
 };
-use sternpost_inspect::{escape, rules::kind_name};
+use sternpost_inspect::rules::kind_name;
 use sternpost_metrics::CONTENT_TYPE;
+use sternpost_process::text::escape;
 
 /// Serves a scrape. As in etcd, any HTTP method is accepted. The page has thousands of lines, so it
 /// is generated on a blocking thread and not on the RPC thread.

@@ -132,7 +132,7 @@ async fn healthy_member_passes_all_health_endpoints() {
         ),
         (
             "/version",
-            "{\"etcdserver\":\"3.7.4\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}",
+            "{\"etcdserver\":\"3.7.5\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}",
         ),
     ];
     for (uri, body) in table {

@@ -48,7 +48,7 @@ impl Backend for Instrumented {
     fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
         self.writes.fetch_add(1, Relaxed);
         let decrement = |left: usize| left.checked_sub(1);
-        match self.failures_left.fetch_update(Relaxed, Relaxed, decrement) {
+        match self.failures_left.try_update(Relaxed, Relaxed, decrement) {
             Ok(_) => Err(Fault::DiskFull("full".to_owned())),
             Err(_) => self.memory.write(batch),
         }

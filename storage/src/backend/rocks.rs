@@ -389,7 +389,7 @@ impl Backend for Rocks {
         // subtract the same bytes twice.
         for (counter, before) in unflushed {
             let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
-            let _ = counter.fetch_update(Ordering::SeqCst, Ordering::SeqCst, subtract);
+            let _ = counter.try_update(Ordering::SeqCst, Ordering::SeqCst, subtract);
         }
         self.database.skipped_rows.store(0, Ordering::Relaxed);
         self.database.measure_files();

@@ -30,7 +30,14 @@ impl ManyCores {
         let dir = TempDir::new().expect("a directory");
         fs::write(dir.path().join("cores.c"), SOURCE).expect("the source is written");
         let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-o", "cores.so", "cores.c"]);
+        compiler.args([
+            "-std=gnu23",
+            "-shared",
+            "-fPIC",
+            "-o",
+            "cores.so",
+            "cores.c",
+        ]);
         let status = compiler
             .arg(format!("-DCORES={CORES}"))
             .current_dir(&dir)
@@ -53,8 +60,7 @@ fn rpc_threads(pid: u32) -> usize {
     names.filter(|name| name.starts_with("rpc-")).count()
 }
 
-/// The size of the previous values in the next response. As an async closure, this makes rustc 1.95
-/// panic in incremental builds.
+/// The size of the previous values in the next response.
 async fn previous_bytes(mut stream: Streaming<pb::WatchResponse>) -> usize {
     let response = stream.message().await.expect("the watch goes on");
     let events = response.expect("the stream is open").events;

@@ -1,7 +1,7 @@
 //! The result of `doctor`, as text and as JSON.
 
 use serde_json::{Value, json};
-use sternpost_inspect::escape;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{Finding, MemberState, ReportResponse};
 
 /// A member that has answered.

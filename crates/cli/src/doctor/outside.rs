@@ -11,9 +11,10 @@ use crate::{
 use std::{collections::BTreeSet, time::Duration};
 use sternpost_inspect::{
     doctor::{self, Counters, Facts, Observation, Samples, StoredData},
-    escape, unix_millis,
+    unix_millis,
 };
 use sternpost_process::logging;
+use sternpost_process::text::escape;
 use sternpost_proto::{
     etcdserverpb::{Member, StatusResponse},
     sternpostpb::{Finding, MemberState, ReportResponse},

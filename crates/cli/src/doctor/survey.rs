@@ -13,7 +13,8 @@ use crate::{
 };
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use sternpost_inspect::{doctor::Check, escape};
+use sternpost_inspect::doctor::Check;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{MemberState, ReportRequest};
 
 /// A diagnosis in progress.

@@ -12,11 +12,9 @@ use sternpost_config::{
     EarlyExit,
     version::{etcd_upgrade_for, major_minor, patch},
 };
-use sternpost_inspect::{
-    doctor::{CLUSTER, Check},
-    escape,
-};
+use sternpost_inspect::doctor::{CLUSTER, Check};
 use sternpost_process::logging::redact_text;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::Finding;
 
 /// The versions whose data directories Sternpost reads.
@@ -307,7 +305,7 @@ mod tests {
             (["3.5.33", "3.6.14", "3.7.1"], &all[2..]),
         ] {
             for version in versions {
-                let members = ["3.7.4", version].map(|it| CheckedMember {
+                let members = ["3.7.5", version].map(|it| CheckedMember {
                     etcd_version: Some(it.to_owned()),
                     ..CheckedMember::default()
                 });

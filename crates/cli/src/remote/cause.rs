@@ -2,7 +2,7 @@
 
 use super::dial::Dialer;
 use std::{error::Error, fmt, io, iter::successors};
-use sternpost_inspect::escape;
+use sternpost_process::text::escape;
 use sternpost_tls::HandshakeError;
 use tonic::{Code, Status};
 

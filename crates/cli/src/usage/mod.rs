@@ -12,7 +12,8 @@ use crate::{
 use anyhow::anyhow;
 use clap::Args;
 use serde_json::{Value, json};
-use sternpost_inspect::{escape, merge_clients, parent};
+use sternpost_inspect::{merge_clients, parent};
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{PrefixUsage, UsageRequest, UsageResponse};
 
 /// The table lists a single key if it holds this share of the displayed tree.

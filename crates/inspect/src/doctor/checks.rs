@@ -1,6 +1,7 @@
 //! Everything that the doctor can find. `docs/reference/findings.md` is generated from this table.
 
 use super::{cluster, data, host, load};
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::Finding;
 
 /// Declares the checks, each with its severity, its name, the arguments of `format!` that describe
@@ -35,7 +36,7 @@ impl Check {
         Finding {
             check: check.to_owned(),
             severity: severity.to_owned(),
-            subject: crate::escape(subject.as_bytes()),
+            subject: escape(subject.as_bytes()),
             problem: problem.to_owned(),
             advice: advice.replace('…', value),
         }

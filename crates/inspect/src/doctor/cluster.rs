@@ -2,6 +2,7 @@
 
 use super::{CLUSTER, Check, Facts, RECENT_MINUTES};
 use std::time::Duration;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{Finding, MemberState};
 
 /// Clock skew above this limit is reported. etcd uses the same limit for its clock drift warning.
@@ -85,7 +86,7 @@ fn peers(facts: &Facts<'_>) -> Vec<Finding> {
         let count = found.iter().filter(|it| it.check == check).count();
         if count > 1 && count == reachable.clone().count() {
             let last = found.extract_if(.., |it| it.check == check).last();
-            let subject = crate::escape(facts.name.as_bytes());
+            let subject = escape(facts.name.as_bytes());
             found.extend(last.map(|it| Finding { subject, ..it }));
         }
     }
@@ -100,7 +101,7 @@ fn peers(facts: &Facts<'_>) -> Vec<Finding> {
 
 fn mixed_mode(members: &[MemberState]) -> Finding {
     let kinds = members.iter().map(|member| {
-        let name = crate::escape(member.name.as_bytes());
+        let name = escape(member.name.as_bytes());
         match member.version.as_str() {
             "" if member.is_reachable => format!("{name} answers"),
             "" => format!("{name} doesn't answer"),

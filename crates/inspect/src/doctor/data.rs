@@ -1,7 +1,8 @@
 //! Checks of the stored data, and of the clients that use it.
 
 use super::{CLUSTER, Check, Counters, Facts, RECENT_MINUTES};
-use crate::{escape, unix_millis};
+use crate::unix_millis;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::Finding;
 
 pub const QUOTA_PERCENT_MAX: u64 = 80;

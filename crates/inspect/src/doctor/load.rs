@@ -1,7 +1,8 @@
 //! Checks for clients and prefixes that take more than their share.
 
 use super::{CLUSTER, Check, Facts};
-use crate::{escape, rules::describe};
+use crate::rules::describe;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::Finding;
 
 /// A key is hot from this many calls a second, if they are half of all calls.

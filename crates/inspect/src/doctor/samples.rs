@@ -1,5 +1,6 @@
 //! Reads values from a member's `/metrics` output.
 
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::Timed;
 
 /// A page in Prometheus' text format.
@@ -24,9 +25,7 @@ impl Samples {
         let start = format!("{label}=\"");
         let set = self.series(name).filter(|(_, value)| *value > 0.);
         let values = set.filter_map(|(labels, _)| labels.split_once(&start)?.1.split('"').next());
-        values
-            .map(|value| crate::escape(value.as_bytes()))
-            .collect()
+        values.map(|value| escape(value.as_bytes())).collect()
     }
 
     /// The count and sum of a histogram that is measured in seconds.

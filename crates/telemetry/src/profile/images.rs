@@ -2,10 +2,7 @@
 //! (`.eh_frame`), and the names of their functions (the symbol tables).
 
 use super::capture::Sample;
-use framehop::{
-    CacheNative, ExplicitModuleSectionInfo, MayAllocateDuringUnwind, Module, Unwinder as _,
-    UnwinderNative,
-};
+use framehop::{CacheNative, ExplicitModuleSectionInfo, Module, UnwinderNative};
 use object::{
     Endianness, Object as _, ObjectSection as _, ObjectSymbol as _, ReadCache, SectionKind,
     SymbolKind, read::elf::ElfFile64,
@@ -29,8 +26,8 @@ type Elf<'a> = ElfFile64<'a, Endianness, &'a ReadCache<File>>;
 pub struct Images {
     /// The program is first, as pprof expects.
     pub mappings: Vec<CodeMapping>,
-    unwinder: UnwinderNative<Vec<u8>, MayAllocateDuringUnwind>,
-    cache: CacheNative<MayAllocateDuringUnwind>,
+    unwinder: UnwinderNative<Vec<u8>>,
+    cache: CacheNative,
 }
 
 /// An executable range of memory.

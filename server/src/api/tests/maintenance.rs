@@ -45,7 +45,7 @@ async fn status_reports_all_fields() {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(status.version, "3.7.4");
+    assert_eq!(status.version, "3.7.5");
     assert_eq!(status.storage_version, "3.7.0");
     assert_eq!(status.leader, MEMBER_ID);
     assert_eq!(status.raft_term, server.member.node.term());
