@@ -95,7 +95,7 @@ impl Path {
             _ => clean(&self.escaped),
         };
         let mut location = if has_gateway && decode(&clean).is_some_and(|path| path == b"/v3") {
-            GATEWAY.to_owned()
+            clean + "/"
         } else if clean != self.escaped {
             clean
         } else {
@@ -202,7 +202,7 @@ mod tests {
             ("//health?", Some("/health")),
             ("//a%20b!", Some("/a%20b!")),
             ("/v3", Some("/v3/")),
-            ("/%763?a", Some("/v3/?a")),
+            ("/%763?a", Some("/%763/?a")),
             ("/v3/", None),
             ("/v3//kv/range", Some("/v3/kv/range")),
             ("/v3beta//kv/range", Some("/v3/kv/range")),
