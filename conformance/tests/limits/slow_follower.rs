@@ -180,7 +180,7 @@ impl Puts {
         tasks.spawn(async move {
             let mut next = tokio::time::interval(Duration::from_secs(1) / load.per_sec);
             let mut puts = JoinSet::new();
-            for number in 0usize.. {
+            for number in 0..usize::MAX {
                 next.tick().await;
                 while puts.try_join_next().is_some() {}
                 if puts.len() >= IN_FLIGHT_BYTES_MAX / load.value_bytes {

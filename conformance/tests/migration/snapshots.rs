@@ -104,7 +104,7 @@ async fn ours_becomes_an_etcd() {
     let file = dir.path().join("snapshot");
     let mut writer = ours.client(0);
     let writing = tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             let put = pb::PutRequest {
                 key: "busy".into(),
                 value: format!("{number}").into(),
