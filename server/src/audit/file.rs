@@ -109,11 +109,11 @@ impl LogFile {
 
 /// Whether the file ends in an incomplete line. A file that may only be written counts as complete.
 fn is_torn(path: &Path) -> bool {
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if let Ok(bytes @ 1..) = fs::metadata(path).map(|it| it.len()) {
         let _ = File::open(path).and_then(|it| it.read_exact_at(&mut last, bytes - 1));
     }
-    last != [b'\n']
+    last != *b"\n"
 }
 
 /// Raises the numbers of the rotated files, and returns the path with the suffix `.1`.
