@@ -23,15 +23,11 @@ fail() {
 
 # Prints the path of an llvm-profdata that reads the profiles of rustc's own LLVM.
 find_profdata() {
-    local llvm own conda
+    local llvm own
     llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
-    own=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata conda=$STERNPOST_LIBRARIES/llvm-$llvm
-    command -v "$own" || command -v "llvm-profdata-$llvm" || command -v "$conda/bin/llvm-profdata" ||
-        if command -v micromamba >/dev/null; then
-            micromamba create -y -q -p "$conda" -c conda-forge "llvm-tools=$llvm" >&2 && echo "$conda/bin/llvm-profdata"
-        else
-            rustup component add llvm-tools >&2 && echo "$own"
-        fi
+    own=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
+    command -v "$own" || command -v "llvm-profdata-$llvm" ||
+        { rustup component add llvm-tools >&2 && echo "$own"; }
 }
 
 # server RUSTFLAGS [FLAG...]: the rustflags are the items of a TOML array, and apply to all crates.
