@@ -170,6 +170,10 @@ impl Services {
             self.proposer.clone(),
             self.consistency.clone(),
         ));
+        self.spawn(cluster::follow_rollbacks(
+            self.proposer.clone(),
+            self.published.clone(),
+        ));
         self.spawn(lease::run(self.leases.clone()));
         self.spawn(compactor::run(self.proposer.clone()));
         let publish = cluster::publish(

@@ -23,7 +23,7 @@ use std::{
 };
 use sternpost_proto::{
     etcdserverpb as pb,
-    internal::{Lineage, MemberRecord, StoredMembership, TermSpan, Timeline},
+    internal::{Lineage, MemberRecord, RevisionJumps, StoredMembership, TermSpan, Timeline},
 };
 
 /// The replicated state other than keys and leases. Cheap to clone.
@@ -59,6 +59,10 @@ pub(crate) struct ClusterState {
     pub terms: Arc<[TermSpan]>,
     /// The index of the last write that needs no revision.
     pub last_keyless_write: u64,
+    /// The last terms of the states that the data was restored from.
+    pub inherited_terms: Arc<[TermSpan]>,
+    /// The jumps of the revision.
+    pub jumps: Arc<RevisionJumps>,
     /// The rules that limit clients and prefixes.
     pub limits: Limits,
 }
@@ -81,6 +85,8 @@ impl ClusterState {
             lineage: load_lineage(read)?.into(),
             terms: history.applied.into(),
             last_keyless_write: history.last_keyless_write,
+            inherited_terms: history.inherited.into(),
+            jumps: Arc::new(crate::jumps::load(read)?),
             limits: Limits::load(read)?,
             ..Self::default()
         };

@@ -122,4 +122,6 @@ pub enum StateChange {
     LoggedIn(u64),
     /// The compact revision was raised.
     Compacted(i64),
+    /// The revision has jumped to this one, which has no events.
+    Raised(i64),
 }

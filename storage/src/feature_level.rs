@@ -27,8 +27,11 @@ pub const LAYERED_RULES: u32 = 3;
 /// From this level on, a small conditional update passes a full quota.
 pub const UPDATES_PASS_QUOTAS: u32 = LAYERED_RULES;
 
+/// From this level on, a command can raise the revision, and skipped revisions count as compacted.
+pub const JUMPS: u32 = 4;
+
 /// The newest level that this version implements.
-const NEWEST: u32 = LAYERED_RULES;
+const NEWEST: u32 = JUMPS;
 
 #[cfg(feature = "testing")]
 static PLAYS_NEXT: AtomicBool = AtomicBool::new(false);

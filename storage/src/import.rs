@@ -15,6 +15,9 @@
 mod archive;
 mod limits;
 mod raise;
+mod restored;
+
+pub use restored::Restored;
 
 use crate::{
     backend::{self, Backend, FlushPace, Read, Reclaim},
@@ -45,7 +48,9 @@ use std::{
 };
 use sternpost_proto::{
     etcdserverpb::AlarmMember,
-    internal::{AuthStatusRecord, MemberRecord, RoleRecord, StoredMembership, UserRecord},
+    internal::{
+        AuthStatusRecord, MemberRecord, RevisionJump, RoleRecord, StoredMembership, UserRecord,
+    },
     sternpostpb::LimitRule,
 };
 
@@ -68,6 +73,10 @@ pub struct Importer {
     /// The revision of the last row without a key. A revision bump (see `bump`) writes such a row.
     /// HashKV treats these rows as versions of an empty key.
     bumped: Option<Revision>,
+    /// The jumps among the rows so far.
+    jumps: Vec<RevisionJump>,
+    /// Set for a store that is restored, and so has no etcd members.
+    restored: Option<Restored>,
     /// Whether the store uses zstd, which only the last level of its files gets.
     uses_zstd: bool,
     /// The rules of `sternpost limit`, which are stored once the keys are complete.
@@ -112,6 +121,8 @@ impl Importer {
             auth: BTreeSet::new(),
             last: None,
             bumped: None,
+            jumps: Vec::new(),
+            restored: None,
             uses_zstd: false,
             rules: Vec::new(),
         })
@@ -245,11 +256,11 @@ impl Importer {
     }
 
     fn add(&mut self, revision: Revision, row: &LogRow<'_>) -> Result<(), Fault> {
-        self.last = Some(revision);
         if row.key.is_empty() {
             self.add_bump(revision, row);
             return Ok(());
         }
+        self.last = Some(revision);
         let key = Bytes::copy_from_slice(row.key);
         let old = current::header(&self.writer.pending(), &key)?;
         let attached = |lease: i64| match self.leases.contains(&LeaseId(lease)) {
@@ -286,6 +297,9 @@ impl Importer {
     /// history.
     fn add_bump(&mut self, revision: Revision, row: &LogRow<'_>) {
         self.writer.raise_format(schema::FORMAT_WITH_BUMP);
+        let (from, to) = (self.revision(), revision.main);
+        self.jumps.push(RevisionJump { from, to });
+        self.last = Some(revision);
         let previous = self.bumped.take();
         self.bumped = (row.change == LogChange::Bump).then_some(revision);
         WriteTxn::begin(&mut self.writer).log(revision, &LogRow { previous, ..*row });
@@ -372,6 +386,7 @@ impl Importer {
     ) -> Result<u32, Fault> {
         self.set_compaction(compactions);
         self.store_limits()?;
+        self.store_restored();
         let state = &mut self.writer.state;
         let revision = state.compact_revision;
         state.digest = digest::record(state.digest, DigestRecord::Compaction { revision });

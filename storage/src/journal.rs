@@ -1,5 +1,6 @@
 //! Keeps in memory what the backup archive needs in addition to the MVCC history: the order of the
-//! recent log entries, and their changes to leases, users, roles, limits and the compact revision.
+//! recent log entries, and their changes to leases, users, roles, limits, alarms and the compact
+//! revision.
 //!
 //! The writer records each entry. The backup thread reads slices, and trims the journal once they
 //! are archived. The journal never affects the replicated state.
@@ -11,7 +12,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use sternpost_proto::{
-    internal::{ArchivedLease, ChangedRole, ChangedUser, EntryChanges},
+    internal::{ActiveAlarms, ArchivedLease, ChangedRole, ChangedUser, EntryChanges},
     sternpostpb::LimitRules,
 };
 
@@ -62,6 +63,8 @@ struct Entries {
     base: Option<StatePoint>,
     /// The lower half of the revision, and the digest, after each entry.
     states: VecDeque<(u32, u32)>,
+    /// The index and the whole revision of each entry that has jumped, oldest first.
+    jumps: Vec<(u64, i64)>,
     changes: VecDeque<EntryChanges>,
     change_bytes: usize,
     /// The users and roles after the last entry.
@@ -195,7 +198,9 @@ impl Entries {
             return Some(base);
         };
         let (lower_half, digest) = *self.states.get(usize::try_from(offset).ok()?)?;
-        let revision = base.revision + i64::from(lower_half.wrapping_sub(base.revision as u32));
+        let jump = self.jumps.iter().rfind(|it| it.0 <= index);
+        let earlier = jump.map_or(base.revision, |it| it.1);
+        let revision = earlier + i64::from(lower_half.wrapping_sub(earlier as u32));
         Some(StatePoint {
             index,
             revision,
@@ -213,6 +218,7 @@ impl Entries {
         self.changes.shrink_to(4 * self.changes.len());
         self.states.drain(..(base.index - old.index) as usize);
         self.base = Some(base);
+        self.jumps.retain(|it| it.0 > base.index);
         while let Some(changes) = self.changes.pop_front_if(|it| it.index <= base.index) {
             self.change_bytes -= memory(&changes);
         }
@@ -250,8 +256,16 @@ impl Entries {
                     let rules = cluster.limits.rules().to_vec();
                     all.limits = Some(LimitRules { rules });
                 }
-                // A restored cluster has new members, and alarms belong to members.
-                StateChange::Alarms | StateChange::Members | StateChange::LoggedIn(_) => {}
+                StateChange::Raised(revision) => {
+                    self.jumps.push((applied.mark.index, revision));
+                    all.raised_revision = Some(revision);
+                }
+                StateChange::Alarms => {
+                    let alarms = cluster.alarms.to_vec();
+                    all.alarms = Some(ActiveAlarms { alarms });
+                }
+                // A restored cluster has new members.
+                StateChange::Members | StateChange::LoggedIn(_) => {}
             }
         }
         let index = applied.mark.index;
@@ -338,6 +352,33 @@ mod tests {
         journal.trim(13);
         assert!(journal.slice(point(12), 1).is_none());
         assert_eq!(journal.slice(point(13), 9).unwrap().points, [point(14)]);
+    }
+
+    #[test]
+    fn a_jump_keeps_its_whole_revision() {
+        let journal = journal(10..=11, &[]);
+        let far = 1 << 50;
+        for (index, revision, changes) in [
+            (12, far, vec![StateChange::Raised(far)]),
+            (13, far + 1, vec![]),
+        ] {
+            let applied = Applied {
+                mark: LogMark { term: 1, index },
+                revision,
+                response: Ok(Response::Empty),
+                events: None,
+                omitted_events: 0,
+                changes,
+            };
+            journal.record(&applied, 0, &ClusterState::default());
+        }
+        let revision = |index| journal.point(index).unwrap().revision;
+        assert_eq!(
+            [11, 12, 13].map(revision),
+            [point(11).revision, far, far + 1]
+        );
+        journal.trim(12);
+        assert_eq!([12, 13].map(revision), [far, far + 1]);
     }
 
     #[test]

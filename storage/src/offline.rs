@@ -1,7 +1,7 @@
 //! Operations on the store of a member that isn't running.
 
 use crate::{
-    Entry, ReadView, StatePoint,
+    Entry, ReadView, Response, StatePoint,
     backend::{self, Layered, get_owned},
     check,
     error::Fault,
@@ -66,6 +66,9 @@ pub struct Replay {
     pub points: Vec<StatePoint>,
     /// The number of events that the entries have added to the history.
     pub events: u64,
+    /// Whether an entry has cleared an alarm before the replay had seen any.
+    pub has_missed_alarm: bool,
+    has_seen_alarm: bool,
 }
 
 impl Replay {
@@ -80,6 +83,8 @@ impl Replay {
             machine,
             points: Vec::from_iter(first),
             events: 0,
+            has_missed_alarm: false,
+            has_seen_alarm: false,
         })
     }
 
@@ -94,6 +99,12 @@ impl Replay {
         let revisions = batch.outcomes.iter().filter_map(|it| it.events.as_ref());
         self.events += revisions.map(|it| it.events.len() as u64).sum::<u64>();
         self.points.push(batch.view.point());
+        for outcome in &batch.outcomes {
+            if let Ok(Response::Alarm(changed)) = &outcome.response {
+                self.has_seen_alarm |= !changed.is_empty();
+                self.has_missed_alarm |= !self.has_seen_alarm;
+            }
+        }
         Ok(())
     }
 

@@ -3,8 +3,12 @@
 //! Earlier versions apply entries without recording their terms. So the list may have gaps, is not
 //! part of the state digest, and no other state may depend on it.
 
+mod compare;
+
+pub use compare::{Comparison, Relation, compare, has_other_id};
+
 use crate::{
-    Entry, EntryPayload, EtcdMembers, Fault, LogMark, ReadView,
+    Entry, EntryPayload, EtcdMembers, Fault, LogMark, ReadView, StatePoint,
     backend::{Read, get_owned},
     mvcc::writer::Writer,
     schema::{Family, corrupt, meta},
@@ -16,6 +20,8 @@ use sternpost_proto::internal::{History, StoredMembership, TermSpan, command::Ve
 const TERMS_MAX: usize = 64;
 /// The oldest terms are never dropped, because they tell separately founded clusters apart.
 const OLDEST_KEPT: usize = 4;
+/// A restored store keeps this many terms from before the restore.
+const INHERITED_MAX: usize = 16;
 
 /// Records the term of an entry that is about to be applied, if it is a new one. The positions in a
 /// store that came from etcd are left out until the cluster has no etcd members.
@@ -70,9 +76,71 @@ pub(crate) fn save(writer: &mut Writer) {
             applied: writer.cluster.terms.to_vec(),
             logged: Vec::new(),
             last_keyless_write: writer.cluster.last_keyless_write,
+            inherited: writer.cluster.inherited_terms.to_vec(),
         };
         writer.overlay.put_meta(meta::TERMS, &row.encode_to_vec());
     }
+}
+
+/// Stores the last terms of the history that a store is restored from.
+pub(crate) fn inherit(writer: &mut Writer, parent: &History) {
+    let spans = parent.inherited.iter().chain(&parent.applied);
+    let spans = Vec::from_iter(spans.filter(|it| it.id != 0).copied());
+    writer.cluster.inherited_terms = spans[spans.len().saturating_sub(INHERITED_MAX)..].into();
+    writer.has_unsaved_terms = true;
+}
+
+/// Counts the applied entries after the state `committed` as only logged.
+pub fn committed_up_to(history: &History, committed: StatePoint) -> History {
+    let (mut applied, mut logged) = (Vec::new(), Vec::new());
+    for &span in &history.applied {
+        if span.last <= committed.index {
+            applied.push(span);
+            continue;
+        }
+        if span.first <= committed.index {
+            let (last, revision) = (committed.index, committed.revision);
+            applied.push(TermSpan {
+                last,
+                revision,
+                ..span
+            });
+        }
+        logged.push(span);
+    }
+    logged.extend(&history.logged);
+    History {
+        applied,
+        logged,
+        ..history.clone()
+    }
+}
+
+/// The history of an earlier state.
+pub fn as_of(history: &History, state: StatePoint) -> History {
+    History {
+        logged: Vec::new(),
+        last_keyless_write: history.last_keyless_write.min(state.index),
+        ..committed_up_to(history, state)
+    }
+}
+
+/// Extends a running member's history, which has only the first entry of each logged term, to the
+/// `last` index of its log.
+pub fn with_log_end(mut history: History, last: u64) -> History {
+    let continued = history
+        .applied
+        .last()
+        .map(|it| TermSpan { revision: 0, ..*it });
+    history.logged.splice(..0, continued);
+    let mut end = last;
+    for span in history.logged.iter_mut().rev() {
+        span.last = span.last.max(end);
+        end = span.first.saturating_sub(1);
+    }
+    let applied = history.applied.last().map(|it| it.last);
+    history.logged.retain(|span| Some(span.last) > applied);
+    history
 }
 
 /// `--force-new-cluster` makes a term whose only entry is a membership with one voter. That member's
@@ -125,9 +193,14 @@ impl ReadView {
         }
     }
 
-    /// The index of a client's last change of leases, users, roles or limits; 0 if none is known.
-    pub fn last_keyless_write(&self) -> u64 {
-        self.cluster().last_keyless_write
+    /// The terms, and what else a [comparison](compare) needs.
+    pub fn term_history(&self) -> History {
+        History {
+            applied: self.terms(),
+            logged: Vec::new(),
+            last_keyless_write: self.cluster().last_keyless_write,
+            inherited: self.cluster().inherited_terms.to_vec(),
+        }
     }
 }
 
@@ -168,7 +241,11 @@ mod tests {
             };
             let open = || StateMachine::on(backend.clone()).unwrap();
             open().apply_batch(&[entry]).unwrap();
-            let found = open().read_handle().view().last_keyless_write();
+            let found = open()
+                .read_handle()
+                .view()
+                .term_history()
+                .last_keyless_write;
             assert_eq!(found, expected, "after entry {index}");
         }
     }

@@ -2,6 +2,7 @@
 //! first without authentication, then with a certificate and a password. Each program is in a
 //! directory below `clients/`.
 
+use crate::breaks::assert_cache_follows;
 use sternpost_conformance::libraries::LibraryServer;
 use sternpost_conformance::target::Kind;
 
@@ -42,14 +43,21 @@ fn the_java_client_is_served() {
     serve("clients/java");
 }
 
-#[test]
-fn the_node_client_is_served() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_client_is_served_also_after_a_restore_and_a_promotion() {
+    // This also installs the library.
     serve("clients/node");
+    assert_cache_follows("node", "clients/node/cache.cjs").await;
 }
 
 #[test]
 fn the_calls_of_apisix_are_served() {
     serve("clients/apisix");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watch_of_apisix_goes_on_after_a_restore_and_a_promotion() {
+    assert_cache_follows("python3", "clients/apisix/cache.py").await;
 }
 
 /// Runs the program against etcd first. A failure there means that the test program is wrong.

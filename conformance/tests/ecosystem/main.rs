@@ -2,6 +2,7 @@
 //! tests; `make test` does not.
 
 mod azurite;
+mod breaks;
 mod chart_accepted;
 mod chart_upgrade;
 mod clients;

@@ -1,6 +1,8 @@
 //! Sternpost replaces etcd 3.5, one member at a time, under a running Patroni that logs in with a
-//! password. PostgreSQL must accept every write.
+//! password. PostgreSQL must accept every write. Patroni also goes on after a restore and after
+//! a promotion.
 
+use crate::breaks::{BREAKS, Site};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -28,7 +30,8 @@ struct Patroni {
 }
 
 impl Patroni {
-    fn start(cluster: &Cluster) -> Self {
+    /// Starts Patroni with these settings for etcd, and waits until it leads.
+    fn start(store: &serde_json::Value) -> Self {
         let python = binaries::conformance_dir().join("clients/python");
         let installed = run(&python.join("install"), &[]);
         assert_eq!(installed.code, 0, "{}", installed.errors);
@@ -38,7 +41,7 @@ impl Patroni {
             "scope": "switch",
             "name": "one",
             "restapi": {"listen": api_port.endpoint()},
-            "etcd3": {"hosts": cluster.endpoints(), "username": "patroni", "password": "secret"},
+            "etcd3": store,
             "bootstrap": {"dcs": {"ttl": TTL.as_secs(), "loop_wait": 2}, "initdb": ["no-sync"]},
             "watchdog": {"mode": "off"},
             "postgresql": {
@@ -61,8 +64,16 @@ impl Patroni {
         let mut words: Vec<String> = isolation.split(' ').map(str::to_owned).collect();
         words
             .extend([python.join("bin/venv/bin/patroni"), file].map(|it| it.display().to_string()));
+        let process = Process::start(Path::new("unshare"), &words, &[], &dir.path().join("log"));
+        wait::until("Patroni leads", 2 * START_LIMIT, || {
+            assert!(!process.has_ended(), "{}", process.tail());
+            process
+                .tail()
+                .contains("the leader with the lock")
+                .then_some(())
+        });
         Self {
-            process: Process::start(Path::new("unshare"), &words, &[], &dir.path().join("log")),
+            process,
             port,
             _api_port: api_port,
             _dir: dir,
@@ -123,12 +134,9 @@ fn postgresql_stays_writable_during_a_switch_from_etcd_3_5() {
     for line in USERS.split("; ") {
         etcdctl(&cluster, line);
     }
-    let patroni = Patroni::start(&cluster);
-    let key = wait::until("Patroni leads", 2 * START_LIMIT, || {
-        assert!(!patroni.process.has_ended(), "{}", patroni.process.tail());
-        let leads = patroni.process.tail().contains("the leader with the lock");
-        leads.then(|| leader_key(&cluster))
-    });
+    let store = json!({"hosts": cluster.endpoints(), "username": "patroni", "password": "secret"});
+    let patroni = Patroni::start(&store);
+    let key = leader_key(&cluster);
     assert!(key.is_object());
     assert_eq!(patroni.sql("create table writes ()").code, 0);
     let mut writes = 0;
@@ -162,4 +170,32 @@ fn postgresql_stays_writable_during_a_switch_from_etcd_3_5() {
     let stored = patroni.sql("select count(*) from writes").answer;
     assert_eq!(stored.trim(), writes.to_string());
     println!("PostgreSQL has accepted all {writes} writes");
+}
+
+/// Patroni learns its settings from a cache that a watch feeds, and refuses a term that has fallen.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn patroni_follows_its_settings_after_a_restore_and_a_promotion() {
+    let mut site = Site::start().await;
+    let host = site.url.trim_start_matches("http://");
+    let patroni = Patroni::start(&json!({"hosts": host, "use_proxies": true}));
+    let wait_for = |statement: &str, answer: &str| {
+        wait::until(&format!("{statement}: {answer}"), 2 * START_LIMIT, || {
+            assert!(!patroni.process.has_ended(), "{}", patroni.process.tail());
+            std::thread::park_timeout(WRITE_INTERVAL);
+            (patroni.sql(statement).answer.trim() == answer).then_some(())
+        });
+    };
+    let set = |site: &Site, memory: &str| {
+        let postgresql = json!({"parameters": {"work_mem": memory}});
+        let config = json!({"ttl": TTL.as_secs(), "loop_wait": 2, "postgresql": postgresql});
+        site.etcdctl(&["put", "/service/switch/config", &config.to_string()]);
+        wait_for("show work_mem", memory);
+    };
+    for kind in BREAKS {
+        set(&site, "5MB");
+        site.lose(kind, |site| set(site, "6MB")).await;
+        wait_for("show work_mem", "5MB");
+        set(&site, "7MB");
+        wait_for("create temporary table writes ()", "CREATE TABLE");
+    }
 }

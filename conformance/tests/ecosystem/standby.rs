@@ -1,13 +1,14 @@
 //! The Kubernetes API server on three voters and a distant standby, which is promoted after all voters
 //! are lost. The API server keeps running, so its caches have objects that the standby never got.
+//! The same holds for a restored snapshot.
 
+use crate::breaks::{Break, Site, balancer};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{Addresses, Plan};
 use sternpost_conformance::kubernetes::api_server::ApiServer;
 use sternpost_conformance::network::{Network, Protocol, links::Rule};
 use sternpost_conformance::{target::Kind, wait};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 const ONE_WAY: Duration = Duration::from_millis(75);
@@ -35,10 +36,7 @@ async fn lose_the_voters(network: &Arc<Network>) {
     let addresses = Addresses::Network(network.clone());
     let mut cluster = Plan::new(Kind::Sternpost, 3).on(&addresses).start();
     let (backend, backends) = watch::channel(cluster.endpoint(0).to_owned());
-    let server = ApiServer::start(&[format!("--etcd-servers={}", balancer(backends).await)]);
-    let account = r#"{"metadata":{"name":"default"}}"#;
-    server.create(&format!("{NAMESPACE}/serviceaccounts"), account);
-    create_class(&server, "kept");
+    let server = start_api_server(&balancer(backends).await);
 
     let without = median_write(&server);
     let standby = cluster.add_standby().await;
@@ -68,24 +66,28 @@ async fn lose_the_voters(network: &Arc<Network>) {
     assert!(cached.contains("\"new\"") && !cached.contains("\"lost\""));
 }
 
-/// Starts a load balancer with one backend, and returns its URL.
-async fn balancer(backend: watch::Receiver<String>) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0")
-        .await
-        .expect("a port is free");
-    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let address = backend.borrow().clone();
-            tokio::spawn(async move {
-                let mut member = TcpStream::connect(address).await?;
-                client.set_nodelay(true)?;
-                member.set_nodelay(true)?;
-                tokio::io::copy_bidirectional(&mut client, &mut member).await
-            });
-        }
-    });
-    url
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn informers_converge_after_a_restore_without_flags() {
+    let mut site = Site::start().await;
+    let server = start_api_server(&site.url);
+    let lost = |_: &Site| {
+        create_class(&server, "lost");
+        wait_for_informer(&server, [true, true, false]);
+    };
+    site.lose(Break::Restore, lost).await;
+    create_class(&server, "new");
+    wait_for_informer(&server, [true, false, true]);
+    let cached = server.list(&format!("{CLASSES}?resourceVersion=0"));
+    assert!(cached.contains("\"new\"") && !cached.contains("\"lost\""));
+}
+
+/// Starts an API server with the class `kept`.
+fn start_api_server(store: &str) -> ApiServer {
+    let server = ApiServer::start(&[format!("--etcd-servers={store}")]);
+    let account = r#"{"metadata":{"name":"default"}}"#;
+    server.create(&format!("{NAMESPACE}/serviceaccounts"), account);
+    create_class(&server, "kept");
+    server
 }
 
 fn median_write(server: &ApiServer) -> Duration {

@@ -45,10 +45,7 @@ async fn outlive_empty_majority(mut cluster: Cluster) {
     put(&cluster, 0, "new").await;
     assert!(!cluster.member(SURVIVOR).is_healthy());
     cluster.kill_all();
-    cluster.set_environment(
-        SURVIVOR,
-        vec![("ETCD_FORCE_NEW_CLUSTER".into(), "true".into())],
-    );
+    cluster.set_environment(SURVIVOR, promotion());
     cluster.start(SURVIVOR);
     assert_eq!(keys(&cluster, SURVIVOR).await, "old");
 }
@@ -70,8 +67,9 @@ async fn revert(count: usize) -> String {
     let copies: Vec<_> = (0..count).map(|nth| cluster.copy_data(nth)).collect();
     cluster.make_leader(SURVIVOR).await;
     // Each follower's earlier acknowledgements have then reached the leader.
+    let mut seen = 0;
     for nth in [0, 1, 0, 1, SURVIVOR] {
-        put(&cluster, nth, "new").await;
+        seen = put(&cluster, nth, "new").await;
     }
     for (nth, copy) in copies.iter().enumerate() {
         cluster.restore_data(copy);
@@ -93,18 +91,44 @@ async fn revert(count: usize) -> String {
     cluster.spawn(SURVIVOR);
     put(&cluster, 0, "after").await;
     (0..SURVIVOR).for_each(|nth| wait_logged(&cluster, nth, "was rolled back, and continues"));
-    cluster.wait_equal().await;
+    wait::until_async("the revision is raised", START_LIMIT, || async {
+        (cluster.wait_equal().await.compacted > seen).then_some(())
+    })
+    .await;
     keys(&cluster, 0).await
 }
 
+/// The two members that run could elect a leader without the write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promoted_standby_raises_the_revision_and_stops_the_old_site() {
+async fn a_reverted_member_waits_for_a_voter_that_pauses_for_seconds() {
+    let (mut cluster, reverted, behind) = (three(), 0, 1);
+    cluster.make_leader(SURVIVOR).await;
+    cluster.kill(behind);
+    let copy = cluster.copy_data(reverted);
+    put(&cluster, SURVIVOR, "acknowledged").await;
+    cluster.restore_data(&copy);
+    cluster.pause(SURVIVOR);
+    cluster.spawn(reverted);
+    cluster.spawn(behind);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    cluster.resume(SURVIVOR);
+    put(&cluster, behind, "later").await;
+    assert_eq!(keys(&cluster, behind).await, "acknowledged later");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_standby_raises_revision_and_term_and_stops_the_old_site() {
     let mut cluster = Plan::new(Kind::Sternpost, 1).without_fsync().start();
     put(&cluster, 0, "kept").await;
     let standby = cluster.add_standby().await;
     cluster.wait_standby_lag(|secs| secs < 1.0);
     cluster.kill(standby);
-    let seen = put(&cluster, 0, "lost").await;
+    // The standby misses these elections.
+    for _ in 0..4 {
+        cluster.kill(0);
+        cluster.start(0);
+    }
+    let (seen, seen_term) = (put(&cluster, 0, "lost").await, term(&cluster, 0).await);
     cluster.wait_standby_lag(|secs| secs >= 2.0);
     cluster.kill(0);
     cluster.spawn(standby);
@@ -112,7 +136,7 @@ async fn a_promoted_standby_raises_the_revision_and_stops_the_old_site() {
     let raised = put(&cluster, standby, "new").await;
     let compacted = range(&cluster, standby, seen).await.unwrap_err();
     assert_eq!(compacted.code(), Code::OutOfRange);
-    assert!(raised > seen);
+    assert!(raised > seen && term(&cluster, standby).await > seen_term);
 
     cluster.kill(standby);
     cluster.start(standby);
@@ -265,8 +289,7 @@ async fn hang_in_shutdown(signals: usize, limit: Duration) {
 }
 
 fn promotion() -> Vec<(String, PathBuf)> {
-    let names = ["ETCD_FORCE_NEW_CLUSTER", "ETCD_STERNPOST_RAISE_REVISION"];
-    Vec::from(names.map(|name| (name.to_owned(), PathBuf::from("true"))))
+    vec![("ETCD_FORCE_NEW_CLUSTER".into(), "true".into())]
 }
 
 fn three() -> Cluster {
@@ -290,6 +313,11 @@ async fn put(cluster: &Cluster, nth: usize, key: &'static str) -> i64 {
         Some(answer.into_inner().header?.revision)
     })
     .await
+}
+
+async fn term(cluster: &Cluster, nth: usize) -> u64 {
+    let status = wait::until_async("its status", START_LIMIT, || cluster.status(nth));
+    status.await.raft_term
 }
 
 async fn keys(cluster: &Cluster, nth: usize) -> String {

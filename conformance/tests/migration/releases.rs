@@ -24,18 +24,19 @@ fn run(program: &Path, words: &[&str]) -> String {
     output.answer
 }
 
-/// The server must return what the release returned, and continue with the next revision.
-fn assert_continues(target: &Target, expected: &str, what: &str) {
+/// The server must return what the release returned. Returns the revision of a further put.
+fn assert_continues(target: &Target, expected: &str, what: &str) -> i64 {
     let (etcdctl, endpoint) = (binaries::etcdctl(), target.endpoint());
     let found = run(
         &testdata("describe.sh"),
         &[&etcdctl.display().to_string(), endpoint],
     );
     assert_eq!(found, expected, "{what}");
-    let put = "put new 1 -w fields --user root:secret --dial-timeout 60s --command-timeout 60s";
+    let put = "put new 1 -w json --user root:secret --dial-timeout 60s --command-timeout 60s";
     let words: Vec<&str> = put.split(' ').chain(["--endpoints", endpoint]).collect();
     let answer = run(&etcdctl, &words);
-    assert!(answer.contains("\"Revision\" : 10\n"), "{what}: {answer}");
+    let answer: serde_json::Value = serde_json::from_str(&answer).expect("it is JSON");
+    answer["header"]["revision"].as_i64().expect("it has one")
 }
 
 /// Starts a server on the release's data directory, and one on each of its restored `backups`.
@@ -50,10 +51,14 @@ fn assert_opens(commit: &str, backups: &[&str]) {
     let expected = fs::read_to_string(testdata(&format!("{commit}.txt"))).expect("it is in git");
     let data = dir.path().join("data");
     let target = Plan::new(Kind::Sternpost).data_dir(&data).start();
-    assert_continues(&target, &expected, "the data directory");
+    assert_eq!(
+        assert_continues(&target, &expected, "the data directory"),
+        10
+    );
     for name in backups {
         let restored = BackupTool::default().restore(&format!("{into}/{name}"), &[]);
-        assert_continues(&restored.target, &expected, name);
+        let revision = assert_continues(&restored.target, &expected, name);
+        assert!(revision > 1_000_000_000, "{name}: {revision}");
     }
 }
 

@@ -26,8 +26,7 @@ const PUT_PAUSE: Duration = Duration::from_millis(5);
 const LIMIT: Duration = Duration::from_secs(120);
 /// The last release with the old meaning of quotas.
 const LAST_AT_LEVEL_TWO: &str = "628a3ba9";
-const LEVEL_THREE: &str = r#"feature level has risen","feature_level":3"#;
-const RULES_BEGIN: &str = "now apply entries by etcd's rules";
+const NEWEST_LEVEL: &str = r#"feature level has risen","feature_level":4"#;
 
 /// The connection to a member. The test locks it during a restart, as a load balancer drains a
 /// server. Requests to the other members go on, and none of them may fail.
@@ -133,13 +132,7 @@ impl Load {
     }
 }
 
-/// Whether the previous release is a build before 0.2.0, which lacks feature level 2 and etcd's rules.
-fn begins_at_level_one() -> bool {
-    let version = command::run(&previous_release(), &["--version"]).answer;
-    version.contains(" 0.1.0") || version.contains(" 0.2.0-dev")
-}
-
-/// Keeps the way back open. Builds before 0.2.0 ignore the variable, but would refuse the flag.
+/// Keeps the way back open.
 pub fn keep_feature_level(cluster: &mut Cluster, nth: usize) {
     let variable = "ETCD_STERNPOST_KEEP_FEATURE_LEVEL".to_owned();
     cluster.set_environment(nth, vec![(variable, "true".into())]);
@@ -171,7 +164,7 @@ async fn an_upgrade_and_the_way_back_lose_no_request() {
     load.roll(&mut cluster, &old).await;
     cluster.set_environment(0, Vec::new());
     load.roll(&mut cluster, &new).await;
-    wait_for_log(&cluster, 0..MEMBERS, LEVEL_THREE);
+    wait_for_log(&cluster, 0..MEMBERS, NEWEST_LEVEL);
     load.wait_for_puts().await;
     load.finish().await;
     println!("all members agree on {:?}", cluster.wait_equal().await);
@@ -234,8 +227,6 @@ async fn a_mixed_cluster_upgrades_its_sternpost_members_without_a_lost_request()
         cluster.make_leader(leader).await;
         drop(drained);
         load.wait_for_puts().await;
-        let has_begun = |nth| cluster.member(nth).log_text().contains(RULES_BEGIN);
-        assert!(!(0..2).any(has_begun), "the previous release still runs");
         let mut client = load.routes[nth].write().await;
         cluster.stop(nth);
         cluster.run_release(nth, program.clone());
@@ -243,9 +234,6 @@ async fn a_mixed_cluster_upgrades_its_sternpost_members_without_a_lost_request()
         *client = cluster.client(nth);
         drop(client);
         load.wait_for_puts().await;
-    }
-    if begins_at_level_one() {
-        wait_for_log(&cluster, 0..2, RULES_BEGIN);
     }
     load.wait_for_puts().await;
     load.finish().await;
@@ -286,7 +274,7 @@ async fn quotas_change_their_meaning_only_after_the_last_upgrade() {
         cluster.make_leader(1).await;
         let is_last = nth == MEMBERS - 1;
         if is_last {
-            wait_for_log(&cluster, 0..1, LEVEL_THREE);
+            wait_for_log(&cluster, 0..1, NEWEST_LEVEL);
         }
         let updated = cluster.client(0).kv.txn(update("longer")).await;
         let refusal = (!is_last).then_some(tonic::Code::ResourceExhausted);

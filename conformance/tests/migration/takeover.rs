@@ -12,6 +12,7 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::etcdctl::run::etcdctl;
+use sternpost_conformance::history::changes::{History, WatchEnd};
 use sternpost_conformance::ledger::check;
 use sternpost_conformance::ledger::cluster::MemberFault;
 use sternpost_conformance::ledger::round::Rounds;
@@ -338,6 +339,30 @@ async fn with_a_diverged_member(plan: Plan) -> (Cluster, u64) {
     (cluster, id)
 }
 
+/// A linearizable read follows the alarm. From then on, the member refuses local reads and watches.
+async fn assert_serves_nothing(mut client: Client) {
+    let status = || async {
+        client
+            .maintenance
+            .clone()
+            .status(pb::StatusRequest {})
+            .await
+            .ok()
+    };
+    wait::until_async("the member answers", LIMIT, status).await;
+    for serializable in [false, true] {
+        let get = pb::RangeRequest {
+            key: "account".into(),
+            serializable,
+            ..Default::default()
+        };
+        let read = client.kv.range(get).await;
+        assert!(read.is_err(), "{read:?}");
+    }
+    let watched = History::default().follow(&mut client, 2, Some(2)).await;
+    assert!(matches!(watched, Err(WatchEnd::Broken(_))), "{watched:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_diverged_member_raises_the_alarm_until_it_is_replaced() {
     let (mut cluster, id) = with_a_diverged_member(Plan::new(Kind::Etcd, 3)).await;
@@ -353,6 +378,8 @@ async fn a_diverged_member_raises_the_alarm_until_it_is_replaced() {
             "{alarms}"
         );
         assert_eq!(alarms.lines().count(), 1, "{alarms}");
+        assert_serves_nothing(cluster.client(2)).await;
+        assert!(ctl(&cluster, "get account").contains("balance-1000"));
         cluster.stop(2);
         ctl(&cluster, "alarm disarm");
     }

@@ -47,7 +47,10 @@ impl Displacement {
     /// Looks for the original in a survey. `size` is the intended number of members.
     pub fn check(&self, own: &PeerStatus, survey: &Survey, size: u64) -> Original {
         let listed = &self.listed;
-        let claim = |it: &PeerStatus| (!it.is_isolated, has_name(listed, it), has_url(listed, it));
+        let claim = |it: &PeerStatus| {
+            let is_named = has_name(listed, it) || names_itself(it);
+            (!it.is_isolated, is_named, has_url(listed, it))
+        };
         let twins = survey.twins.iter();
         if let Some(twin) = twins.max_by_key(|it| (claim(&it.status), it.is_joined)) {
             let (theirs, name) = (claim(&twin.status), twin.status.name.clone());
@@ -88,6 +91,13 @@ pub fn is_same_process(one: &PeerStatus, other: &PeerStatus) -> bool {
 /// A member that has not published its name yet may have any.
 fn has_name(listed: &ListedMember, process: &PeerStatus) -> bool {
     listed.name.is_empty() || listed.name == process.name
+}
+
+/// Whether a process has its name in its own member list, as on each of several hosts that were
+/// restored alone.
+fn names_itself(process: &PeerStatus) -> bool {
+    let mut nodes = process.members.iter().filter_map(|it| it.node.as_ref());
+    nodes.any(|it| it.id == process.member_id && it.name == process.name)
 }
 
 fn has_url(listed: &ListedMember, process: &PeerStatus) -> bool {

@@ -2,7 +2,7 @@
 //! with its own data or with the backups. The other processes then join it as new members.
 
 use crate::{
-    recovery_source::{Backups, Preference},
+    recovery_source::{Backups, Preference, Source, newest},
     survey::{BUSY_PAUSE, Survey},
     surveyor::{Surveyor, cause},
 };
@@ -15,7 +15,7 @@ use sternpost_proto::internal::{
 };
 use sternpost_tls::TlsDialer;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, transport::Channel};
+use tonic::transport::Channel;
 
 /// The time limit for the chosen member to restart.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
@@ -48,7 +48,7 @@ impl Recovery {
         let survey = surveyor.survey(None).await;
         let backups = match choose(&survey, true) {
             Ok((member, _)) => find_backups(client(&surveyor, &survey, member)).await,
-            Err(_) => Backups::Listed(pb::FindArchiveEndResponse::default()),
+            Err(_) => Backups::Listed(Box::default()),
         };
         Self {
             surveyor,
@@ -79,7 +79,7 @@ impl Recovery {
         lines.sort_unstable();
         lines.extend(self.survey.errors.iter().map(|error| format!("{error}\n")));
         if let Backups::Listed(found) = &self.backups
-            && let Some(end) = found.end
+            && let Some(end) = &found.end
         {
             lines.push(format!(
                 "backups: up to entry {} of {} timeline {}, revision {}, {}\n",
@@ -103,7 +103,8 @@ impl Recovery {
     pub fn plan(&self) -> anyhow::Result<String> {
         let (member, missing) = choose(&self.survey, self.options.missing_are_lost)?;
         let name = escape(member.name.as_bytes());
-        let mut plan = match self.state_to_restore(member)? {
+        let Source { state, replaced } = self.source(&self.survey, member)?;
+        let mut plan = match state {
             Some(end) => format!(
                 "{name} will restore revision {} from the backups, and restart as the only member of a cluster with a new ID. The others will join it and copy its data.\n\
                  Writes that are not archived are gone. Each member keeps its present data as retired data.\n",
@@ -114,14 +115,17 @@ impl Recovery {
                  Writes that only the lost members had received are gone.\n"
             ),
         };
-        plan += match (&self.backups, self.options.keeps_revision) {
-            (Backups::Unsupported, _) => {
-                "That member's version neither compares its backups nor raises its revision: restart all clients that watch or cache.\n"
-            }
-            (_, true) => {
+        if !replaced.is_empty() {
+            let _ = writeln!(
+                plan,
+                "The last log entries of {replaced:?} are left out, because a later leader has replaced them. They were never acknowledged."
+            );
+        }
+        plan += match self.options.keeps_revision {
+            true => {
                 "Their revisions will be used again: restart all clients that watch or cache.\n"
             }
-            (_, false) => {
+            false => {
                 "The revision will be raised and the history compacted, so that watches end and clients list again.\n"
             }
         };
@@ -142,17 +146,23 @@ impl Recovery {
         if member.member_id != planned.member_id {
             bail!("another member has the newest data now: run the command again");
         }
-        match self.state_to_restore(planned)? {
-            Some(state) => self.restore(&now, member, state).await?,
+        // A member that has started since the plan may have another history.
+        self.source(&now, member)?;
+        match self.source(&self.survey, planned)?.state {
+            Some(state) => self.restore(&now, member, state.clone()).await?,
             None => self.force(&now, member).await?,
         }
         let restarted = timeout(RESTART_TIMEOUT, self.revision_of_leader()).await;
         restarted.map_err(|_| anyhow!("the member has not become leader yet: see its log"))
     }
 
-    fn state_to_restore(&self, member: &PeerStatus) -> anyhow::Result<Option<ArchiveEnd>> {
-        let last = member.last.unwrap_or_default();
-        self.backups.choose(last, self.options.source)
+    fn source<'a>(
+        &'a self,
+        survey: &'a Survey,
+        member: &'a PeerStatus,
+    ) -> anyhow::Result<Source<'a>> {
+        self.backups
+            .choose(member, &with_logs(survey), self.options.source)
     }
 
     async fn force(&self, survey: &Survey, member: &PeerStatus) -> anyhow::Result<()> {
@@ -232,25 +242,26 @@ async fn find_backups(client: anyhow::Result<JoinClient<Channel>>) -> Backups {
         Err(error) => return Backups::Unreadable(error.to_string()),
     };
     match found {
-        Ok(found) => Backups::Listed(found.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => Backups::Unsupported,
+        Ok(found) => Backups::Listed(Box::new(found.into_inner())),
         Err(status) => Backups::Unreadable(cause(&status)),
     }
 }
 
+fn with_logs(survey: &Survey) -> Vec<&PeerStatus> {
+    survey.statuses().filter(|it| it.last.is_some()).collect()
+}
+
 /// The member with the newest log, and the names of the voters that don't answer.
 fn choose(survey: &Survey, missing_are_lost: bool) -> anyhow::Result<(&PeerStatus, Vec<&str>)> {
-    let members = survey.statuses().filter(|it| it.last.is_some());
-    let newest = members
-        .clone()
-        .max_by_key(|it| it.last.map(|last| (last.term, last.index)));
+    let members = with_logs(survey);
+    let newest = newest(&members);
     if newest.is_none() && !survey.errors.is_empty() && !missing_are_lost {
         bail!(
             "no reachable member has usable data, but some addresses don't answer: start those members, then run the command again"
         );
     }
     let source = newest.context("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/operating/membership.md")?;
-    if members.clone().any(|it| it.cluster_id != source.cluster_id) {
+    if members.iter().any(|it| it.cluster_id != source.cluster_id) {
         bail!("members of different clusters answer: check --join");
     }
     let voters = source.members.iter().filter(|it| !it.is_learner);
@@ -268,7 +279,7 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> anyhow::Result<(&PeerStatu
         );
     }
     let is_known = |voter: &Node| {
-        members.clone().any(|it| it.member_id == voter.id)
+        members.iter().any(|it| it.member_id == voter.id)
             || survey
                 .statuses()
                 .any(|it| it.cluster_id == 0 && it.name == voter.name)

@@ -15,7 +15,7 @@ use sternpost_proto::internal::{
     join_server::{Join, JoinServer},
 };
 use sternpost_raft::{RaftNode, peer::Caller};
-use sternpost_storage::MemberId;
+use sternpost_storage::{MemberId, terms};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -244,9 +244,17 @@ impl Join for JoinService {
             let anonymous = Caller::new(0, 0, 0);
             status.last = node
                 .endpoint()
-                .members(&anonymous, pb::MembersRequest {})
+                .members(&anonymous, pb::MembersRequest::default())
                 .await?
                 .last;
+            let view = node.reads().view();
+            let history = pb::History {
+                inherited: view.term_history().inherited,
+                ..node.endpoint().guard().history()
+            };
+            status.history = status.last.map(|it| terms::with_log_end(history, it.index));
+            status.is_diverged = view.is_diverged(status.member_id);
+            status.timeline = view.lineage().first().map_or(0, |it| it.id);
         }
         response.status = Some(status);
         Ok(Response::new(response))

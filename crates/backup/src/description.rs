@@ -2,8 +2,11 @@
 
 use crate::lineage::Branch;
 use anyhow::anyhow;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use sternpost_datadir::snapshot::{self, File, HashKv};
+use sternpost_proto::internal::History;
 
 /// The version of the format. A backup without a timeline has format 1.
 pub const FORMAT: u32 = 2;
@@ -44,6 +47,9 @@ pub struct Description {
     /// they are still known when all data is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_hosts: Vec<String>,
+    /// The terms up to the backup's state: an `internal::History` message in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms: Option<String>,
 }
 
 /// Why a backup was taken.
@@ -111,6 +117,19 @@ impl Description {
             supersedes,
             ..self
         }
+    }
+
+    /// Records the terms up to the backup's state.
+    #[must_use]
+    pub fn with_history(self, history: Option<&History>) -> Self {
+        let terms = history.map(|it| BASE64_STANDARD.encode(it.encode_to_vec()));
+        Self { terms, ..self }
+    }
+
+    /// Those terms, if they are recorded and readable.
+    #[must_use]
+    pub fn history(&self) -> Option<History> {
+        History::decode(&BASE64_STANDARD.decode(self.terms.as_ref()?).ok()?[..]).ok()
     }
 
     /// Checks that a restored store has the HashKV that the cluster had.

@@ -2,8 +2,8 @@
 
 use crate::{Change, Name};
 use anyhow::{anyhow, bail};
-use sternpost_proto::internal::{ArchivedRow, EntryChanges, EntryTime, Increment};
-use sternpost_storage::StatePoint;
+use sternpost_proto::internal::{ArchivedRow, EntryChanges, EntryTime, History, Increment};
+use sternpost_storage::{StatePoint, terms};
 
 /// The entries of an increment, or some of them.
 #[derive(Debug)]
@@ -13,6 +13,8 @@ pub struct Entries {
     rows: Vec<ArchivedRow>,
     changes: Vec<EntryChanges>,
     times: Vec<EntryTime>,
+    history: Option<History>,
+    feature_level: u32,
 }
 
 impl Entries {
@@ -30,18 +32,33 @@ impl Entries {
             digest: *first,
         };
         let mut points = vec![point];
+        let jumps = increment
+            .changes
+            .iter()
+            .filter_map(|it| Some((it.index, it.raised_revision?)));
+        let mut jumps = jumps.peekable();
         for (digest, creates_revision) in digests.iter().zip(&increment.creates_revision) {
+            let index = point.index.checked_add(1)?;
+            let revision = match jumps.next_if(|it| it.0 == index) {
+                Some((_, raised)) => Some(raised).filter(|it| *it > point.revision)?,
+                None => point.revision.checked_add(i64::from(*creates_revision))?,
+            };
             point = StatePoint {
-                index: point.index.checked_add(1)?,
-                revision: point.revision.checked_add(i64::from(*creates_revision))?,
+                index,
+                revision,
                 digest: *digest,
             };
             points.push(point);
         }
+        let created = points
+            .array_windows()
+            .filter(|[one, next]| one.revision != next.revision);
         let Increment {
             rows,
             changes,
             entry_times: times,
+            history,
+            feature_level,
             ..
         } = increment;
         let revisions = rows.chunk_by(|one, next| revision_of(one) == revision_of(next));
@@ -49,7 +66,7 @@ impl Entries {
             && point == name.point()
             && revisions
                 .map(|rows| revision_of(&rows[0]))
-                .eq(name.first..=name.revision)
+                .eq(created.map(|[_, next]| next.revision))
             && changes.is_sorted_by_key(|it| it.index)
             && changes
                 .iter()
@@ -61,6 +78,8 @@ impl Entries {
             rows,
             changes,
             times,
+            history,
+            feature_level,
         })
     }
 
@@ -90,6 +109,15 @@ impl Entries {
     #[must_use]
     pub fn end_unix_millis(&self) -> i64 {
         self.times[self.times.partition_point(|it| it.index < self.end().index)].unix_millis
+    }
+
+    /// What the increment records about the state after the last entry, besides its data.
+    #[must_use]
+    pub fn context(&self) -> Change {
+        Change::Context {
+            history: self.history.as_ref().map(|it| terms::as_of(it, self.end())),
+            feature_level: self.feature_level,
+        }
     }
 
     /// All changes, in the order in which the cluster made them.

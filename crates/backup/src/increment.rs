@@ -10,6 +10,8 @@ use sternpost_proto::internal::{ArchivedRow, Increment};
 
 /// The version of the format.
 pub const FORMAT: u32 = 2;
+/// The format of an increment in which the revision jumps.
+pub const FORMAT_WITH_JUMP: u32 = 3;
 /// The zstd compression level. This level is fast, and still halves the size of most values.
 const LEVEL: i32 = 1;
 /// The maximum size of an uncompressed increment. Increments are normally much smaller than this.
@@ -35,6 +37,7 @@ pub fn seal(mut changes: Increment, recipients: &Recipients) -> io::Result<Incre
         checksum: take(&mut changes.checksum),
         timeline: take(&mut changes.timeline),
         after_index: take(&mut changes.after_index),
+        history: take(&mut changes.history),
         ..Default::default()
     };
     sealed.sealed = recipients.encrypt(&encode(&changes)?)?.into();
@@ -81,7 +84,7 @@ pub fn decode(file: &[u8]) -> anyhow::Result<Increment> {
     let content = decompress(file)?;
     let increment = Increment::decode(bytes::Bytes::from(content));
     let increment = increment.map_err(|error| anyhow!("damaged: {error}"))?;
-    if !(1..=FORMAT).contains(&increment.format) {
+    if !(1..=FORMAT_WITH_JUMP).contains(&increment.format) {
         bail!(
             "format {} is unknown: use a newer version of Sternpost",
             increment.format
@@ -142,7 +145,7 @@ mod tests {
             change(&mut wrong);
             decode(&encode(&wrong).unwrap()).unwrap_err().to_string()
         };
-        assert!(wrong(|it| it.format = FORMAT + 1).contains("newer version"));
+        assert!(wrong(|it| it.format = FORMAT_WITH_JUMP + 1).contains("newer version"));
         assert!(wrong(|it| it.checksum ^= 1).contains("checksum"));
     }
 }

@@ -1,7 +1,10 @@
 //! Applies archived changes to a store that was built from a full backup.
 
-use sternpost_datadir::snapshot::{self, Compactions};
-use sternpost_proto::internal::{ArchivedRow, AuthRows, EntryChanges};
+use sternpost_datadir::snapshot::{self, Compactions, File};
+use sternpost_proto::{
+    etcdserverpb::AlarmMember,
+    internal::{ArchivedRow, AuthRows, EntryChanges, History},
+};
 use sternpost_storage::{Fault, Importer, LeaseId};
 
 /// A step of a restore. The increments of every format are converted to these.
@@ -17,6 +20,55 @@ pub enum Change {
     EndUnusedLease(i64),
     /// Derives the state digest from this name, so that it doesn't depend on the full backup.
     NameState(String),
+    /// Describes the state after the next increment. One without terms doesn't record alarms either.
+    Context {
+        /// The terms up to that state.
+        history: Option<History>,
+        /// The feature level, or 0.
+        feature_level: u32,
+    },
+}
+
+/// The parts of a state that a restored cluster doesn't take over, but that later entries of the old
+/// cluster's log depend on.
+#[derive(Clone, Debug, Default)]
+pub struct Context {
+    /// The terms up to the state; empty if they are unknown.
+    pub history: History,
+    /// The active alarms, if they are known.
+    pub alarms: Option<Vec<AlarmMember>>,
+    /// The feature level, or 0.
+    pub feature_level: u32,
+}
+
+impl Context {
+    /// The context of the state in a snapshot.
+    pub fn of(file: &File) -> anyhow::Result<Self> {
+        let origin = snapshot::origin(file)?;
+        Ok(Self {
+            feature_level: origin.as_ref().map_or(0, |it| it.feature_level),
+            history: origin.and_then(|it| it.history).unwrap_or_default(),
+            alarms: Some(snapshot::alarms(file)?),
+        })
+    }
+
+    /// Follows a change.
+    pub fn note(&mut self, change: &Change) {
+        match change {
+            Change::Entry(entry) if let Some(active) = &entry.alarms => {
+                self.alarms = Some(active.alarms.clone());
+            }
+            Change::Context {
+                history,
+                feature_level,
+            } => {
+                self.alarms.take_if(|_| history.is_none());
+                self.history = history.clone().unwrap_or_default();
+                self.feature_level = *feature_level;
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Applies changes, and repeats their compactions, so that the store is no larger than the
@@ -51,6 +103,7 @@ impl Replay {
                 Change::AllAuth(rows) => snapshot::import_auth_rows(rows, store)?,
                 Change::EndUnusedLease(id) => _ = store.end_lease(LeaseId(*id))?,
                 Change::NameState(name) => store.reset_digest(name.as_bytes()),
+                Change::Context { .. } => {}
             }
         }
         Ok(self.compact(store)?)

@@ -308,9 +308,13 @@ impl Repository {
 
     /// The checksum of an increment's rows; `None` if the file is missing or damaged.
     pub async fn rows_checksum(&self, increment: &Backup) -> anyhow::Result<Option<u32>> {
+        Ok(self.plaintext(increment).await?.map(|it| it.checksum))
+    }
+
+    /// The parts of an increment that need no secret key; `None` if the file is missing or damaged.
+    pub(crate) async fn plaintext(&self, increment: &Backup) -> anyhow::Result<Option<Increment>> {
         let file = self.read(increment, "").await?;
-        let decoded = file.and_then(|file| increment::decode(&file).ok());
-        Ok(decoded.map(|it| it.checksum))
+        Ok(file.and_then(|file| increment::decode(&file).ok()))
     }
 
     async fn put(&self, path: &Path, content: Vec<u8>) -> anyhow::Result<()> {

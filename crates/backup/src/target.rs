@@ -178,7 +178,7 @@ impl Search<'_> {
                 return Ok(self.legacy(moment));
             }
             RestoreGoal::Point(point) => Some(point.index),
-            RestoreGoal::Latest => self.latest(),
+            RestoreGoal::Latest => self.latest().await?,
             RestoreGoal::Revision(revision) => match self.at_revision(revision).await? {
                 Some(index) if index_max > 0 => Some(index.min(index_max)),
                 _ => return Ok(self.legacy(moment)),
@@ -193,16 +193,14 @@ impl Search<'_> {
             .map(PlannedState::Index))
     }
 
-    fn latest(&mut self) -> Option<u64> {
-        let latest = self.timeline.latest()?;
-        let fulls = self.timeline.fulls.iter().map(|it| &it.backup);
-        if let Some(last) = fulls.max_by_key(|it| it.name.unix_millis)
-            && latest.is_full()
-            && last.name.index < latest.index
-        {
-            self.warnings.push(format!("{last} was taken later, but has an earlier state: if the cluster was rolled back, append that name to the URL"));
-        }
-        Some(latest.index)
+    async fn latest(&self) -> anyhow::Result<Option<u64>> {
+        let Some(latest) = self.timeline.latest() else {
+            return Ok(None);
+        };
+        self.timeline
+            .newest_history(self.repository, latest)
+            .await?;
+        Ok(Some(latest.index))
     }
 
     fn legacy(&mut self, moment: RestoreGoal) -> Option<PlannedState> {

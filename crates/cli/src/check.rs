@@ -121,9 +121,9 @@ fn next_step(sources: &Sources, plan: &Plan<'_>, single: Option<&Directory>) -> 
         Outcome::Choose => return steps::choice(sources, plan, None),
         Outcome::Start(start) => steps::start(sources, start),
         Outcome::Restore(newest) if single.is_some() && newest.members.len() > 1 => {
-            replace + &steps::restore(sources, newest)
+            replace + &steps::restore(sources, plan, newest)
         }
-        Outcome::Restore(newest) => steps::restore(sources, newest),
+        Outcome::Restore(newest) => steps::restore(sources, plan, newest),
     };
     let verdict = if single.is_some() {
         "The"

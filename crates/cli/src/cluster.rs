@@ -66,7 +66,7 @@ pub struct Recover {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Source {
-    /// The member or the backups, whichever is newer
+    /// The member or the backups, whichever has all writes of the other
     Newest,
     /// The member with the newest log
     Member,

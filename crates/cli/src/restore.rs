@@ -17,6 +17,7 @@ use super::{
     },
 };
 use anyhow::bail;
+use chrono::Utc;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use sternpost_backup::{Name, is_encrypted};
@@ -26,7 +27,8 @@ use sternpost_datadir::{
     inventory::{Holding, Inventory},
     snapshot::{self, Compactions, File},
 };
-use sternpost_storage::Importer;
+use sternpost_proto::internal::DueJump;
+use sternpost_storage::{Importer, Restored};
 
 /// Restore a member from a snapshot, or from all that is left of a cluster
 ///
@@ -38,7 +40,7 @@ use sternpost_storage::Importer;
 #[command(after_help = "\
 Examples:
   {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd
-  {bin} snapshot restore /mnt/m1 /mnt/m2 s3://backups/etcd --raise-revision \\
+  {bin} snapshot restore /mnt/m1 /mnt/m2 s3://backups/etcd \\
     --name m1 --data-dir /var/lib/etcd
   {bin} snapshot restore s3://backups/etcd --name m1 --data-dir /var/lib/etcd
   {bin} snapshot restore /backups/etcd --at-time 2026-12-24T10:15:00Z \\
@@ -99,7 +101,7 @@ impl Restore {
                 ));
             }
             (Some(file), None) => target.restore_file(file, self.skip_hash_check),
-            (None, None) => target.restore_newest(&self.read_sources()?, &self.flags(bump)),
+            (None, None) => target.restore_newest(&self.read_sources()?, |it| self.flags(bump, it)),
         };
         restored.map_err(Failure::work)?;
         Ok(String::new())
@@ -124,15 +126,17 @@ impl Restore {
         (is_backup || text.contains("://") || path.is_dir()).then_some(text)
     }
 
-    /// The flags for restoring one of several histories: all that select no source. The revision is
-    /// raised in any case, because clients may have seen those of another history.
-    fn flags(&self, bump: Bump) -> Vec<String> {
+    /// The flags for a restore from fewer sources: all that select no source. A choice between
+    /// histories raises the revision in any case, because clients may have seen those of another.
+    fn flags(&self, bump: Bump, is_choice: bool) -> Vec<String> {
         let mut flags = match bump {
             Bump::By(by) => vec![
                 format!("--bump-revision={by}"),
                 "--mark-compacted".to_owned(),
             ],
-            Bump::None | Bump::Unused => vec!["--raise-revision".to_owned()],
+            Bump::None if !is_choice => vec!["--keep-revision".to_owned()],
+            Bump::Due if !is_choice => Vec::new(),
+            _ => vec!["--raise-revision".to_owned()],
         };
         flags.extend(self.member.arguments());
         flags.extend(self.identity.argument());
@@ -158,15 +162,29 @@ impl Restore {
 impl Target {
     /// Restores the newest state that the sources yield. If there are several, prints commands with
     /// these `flags`.
-    fn restore_newest(&self, sources: &Sources, flags: &[String]) -> anyhow::Result<()> {
+    fn restore_newest(
+        &self,
+        sources: &Sources,
+        flags: impl Fn(bool) -> Vec<String>,
+    ) -> anyhow::Result<()> {
         for directory in &sources.directories {
             directory.check_log_is_related()?;
         }
         let plan = sources.plan(Goal::Restore);
         let newest = match plan.outcome {
+            Outcome::Restore(_) if plan.leaves_out_a_log() => {
+                steps::warn(&plan);
+                eprintln!(
+                    "\n{}",
+                    steps::command(sources, &plan, plan.newest[0], Some(&flags(false)))
+                );
+                bail!(
+                    "a log has writes that can't be restored: add the sources that it continues, or run the command above to give them up"
+                );
+            }
             Outcome::Restore(newest) => newest,
             Outcome::Choose => {
-                eprintln!("\n{}", steps::choice(sources, &plan, Some(flags)));
+                eprintln!("\n{}", steps::choice(sources, &plan, Some(&flags(true))));
                 bail!("the sources have several histories: run one of the commands above");
             }
             Outcome::NoData | Outcome::Start(_) => bail!(
@@ -183,7 +201,11 @@ impl Target {
             eprintln!("leaving out {name}, at revision {revision}, which is no newer");
         }
         let mut members = Members::new();
-        let revision = self.restore(sources.known_revision, |store, scratch| {
+        let due = DueJump {
+            known_revision: sources.known_revision,
+            compacts: newest.has_open_tail(),
+        };
+        let revision = self.restore(due, |store, scratch| {
             let compactions;
             (compactions, members) = rescue::fill(sources, newest, store, scratch)?;
             Ok(compactions)
@@ -212,9 +234,11 @@ impl Target {
     /// Restores a full backup, then applies the changes archived after it, up to the target point in
     /// time.
     fn restore_backup(&self, mut recovery: Recovery<'_>, url: &str) -> anyhow::Result<()> {
-        self.restore(recovery.highest_revision(), |store, _| {
-            recovery.restore(store)
-        })?;
+        let due = DueJump {
+            known_revision: recovery.highest_revision(),
+            compacts: false,
+        };
+        self.restore(due, |store, _| recovery.restore(store))?;
         eprintln!("{}", recovery.summary());
         let revision = recovery.reached.revision;
         let into = self.config.data_dir.display();
@@ -231,7 +255,7 @@ impl Target {
             eprintln!("checking {from}: {}", print::length(file.bytes()));
             file.check()?;
         }
-        self.restore(0, |store, _| import(&file, store))?;
+        self.restore(DueJump::default(), |store, _| import(&file, store))?;
         tracing::info!(path = %from, "data-dir" = %into, "restored snapshot");
         eprintln!("restored {from} into {into}");
         self.print_steps_for(&file);
@@ -239,11 +263,11 @@ impl Target {
     }
 
     /// Creates the member's data directory, and returns the revision of the data. `fill` writes the
-    /// data into the store, and gets a directory for temporary files. `known` is the highest revision
-    /// in the sources.
+    /// data into the store, and gets a directory for temporary files. `due` is the jump that these
+    /// sources need.
     fn restore(
         &self,
-        known: i64,
+        due: DueJump,
         fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<Compactions>,
     ) -> anyhow::Result<i64> {
         let (mut advice, mut revision) = (None, 0);
@@ -253,6 +277,11 @@ impl Target {
                 mut scheduled,
             } = fill(store, scratch)?;
             revision = store.revision();
+            store.restored(Restored {
+                unix_millis: Utc::now().timestamp_millis(),
+                due: (self.bump == Bump::Due).then_some(due),
+            });
+            let known = due.known_revision;
             let amount = self.bump.amount(revision, known.max(scheduled));
             advice = self.bump.advice(revision, known, amount);
             if amount > 0 {

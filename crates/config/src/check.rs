@@ -29,7 +29,7 @@ pub fn flags(
         ));
     }
     let is_given = |name: &str| given.contains(name);
-    if config.sternpost_raise_revision && !config.force_new_cluster {
+    if config.sternpost_raise_revision == Some(true) && !config.force_new_cluster {
         return Err(invalid_config(
             "--sternpost-raise-revision needs --force-new-cluster: set both for one start, or neither",
         ));

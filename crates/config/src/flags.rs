@@ -508,8 +508,8 @@ flags! {
     Unsafe:
     /// Turn this member, with its data, into a new cluster of one member.
     force_new_cluster: bool as Bool = "false" => Supported;
-    /// With --force-new-cluster, continue at a revision above any that clients have seen. Watchers, including Kubernetes, then list their keys again instead of keeping stale data. Not in etcd.
-    sternpost_raise_revision: bool as Bool = "false" => Supported;
+    /// Whether --force-new-cluster continues at a revision and a term above any that clients have seen, and compacts the history. Watchers, including Kubernetes, then list their keys again instead of keeping stale data. By default it does if it removes another voter. Not in etcd.
+    sternpost_raise_revision: Option<bool> as OptionalBool = "" => Supported;
     /// Never sync to disk. A power failure can then lose acknowledged writes.
     unsafe_no_fsync: bool as Bool = "false" => Supported;
 }

@@ -91,6 +91,17 @@ impl Format for Bool {
     }
 }
 
+/// A boolean whose default depends on the situation; empty for that default.
+pub struct OptionalBool;
+impl Format for OptionalBool {
+    type Value = Option<bool>;
+    const PLACEHOLDER: &'static str = Bool::PLACEHOLDER;
+    const IN_FILE: FileFormat = FileFormat::Switch;
+    fn parse(text: &str) -> Result<Option<bool>, ValueError> {
+        (!text.is_empty()).then(|| Bool::parse(text)).transpose()
+    }
+}
+
 /// A whole number, also in Go's `0x`, `0o`, `0b` and `1_000` spellings.
 fn parse_integer(text: &str) -> Result<i128, ValueError> {
     let (sign, digits) = match text.strip_prefix('-') {

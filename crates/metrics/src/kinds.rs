@@ -92,9 +92,10 @@ impl RequestKind {
             Verb::LeaseCheckpoints(_) => Self::LeaseCheckpoint,
             Verb::Alarm(_) => Self::Alarm,
             Verb::MemberAttributes(_) => Self::ClusterMemberAttrSet,
-            // etcd has no label for `DigestBase`, so it is counted with `ClusterVersion`: both are
-            // cluster-wide settings that the leader proposes.
-            Verb::ClusterVersion(_) | Verb::DigestBase(_) => Self::ClusterVersionSet,
+            // etcd has no label for the last two, which also concern the whole cluster.
+            Verb::ClusterVersion(_) | Verb::DigestBase(_) | Verb::RaiseRevision(_) => {
+                Self::ClusterVersionSet
+            }
             Verb::Downgrade(_) => Self::DowngradeInfoSet,
             Verb::Limits(_) => Self::LimitChange,
             Verb::Login(_) => Self::Authenticate,

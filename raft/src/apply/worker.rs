@@ -150,7 +150,11 @@ impl ApplyWorker {
                 self.notify_login(entries, *index);
             }
         }
-        let has_all_events = batch.outcomes.iter().all(|it| it.omitted_events == 0);
+        // After a jump, watchers continue from the history, and so learn whether that is compacted.
+        let has_all_events = batch.outcomes.iter().all(|it| it.omitted_events == 0)
+            && !changes
+                .iter()
+                .any(|it| matches!(it, StateChange::Raised(_)));
         let revisions = has_all_events.then_some(revisions);
         let readers = self.feed.publish(revisions, changes, batch.view.clone());
         let Some(last) = entries.last() else {

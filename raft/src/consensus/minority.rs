@@ -51,7 +51,7 @@ pub(super) async fn stop_in_minority(raft: Raft, peers: Peers, mut stop: watch::
 /// Returns the voter's ID if it answers, and has another history.
 async fn if_foreign(peers: &Peers, membership: &Membership, id: u64, leader: u64) -> Option<u64> {
     let channel = peers.channel(id, &membership.get_node(&id)?.peer_urls, Purpose::Control);
-    let answer = ask_until_answered(peers.timing, || channel.members(MembersRequest {}));
+    let answer = ask_until_answered(peers.timing, || channel.members(MembersRequest::default()));
     let answer = answer.await.ok()?;
     let is_ours = peers.guard.members_answer(&answer).ok()?;
     // An earlier version names only its leader.

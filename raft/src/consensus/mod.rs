@@ -33,6 +33,7 @@ mod session;
 mod standing;
 mod startup_check;
 mod tasks;
+pub(crate) mod term;
 mod thread;
 
 #[cfg(any(test, feature = "testing"))]

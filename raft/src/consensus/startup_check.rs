@@ -4,7 +4,8 @@
 //!
 //! A running voter responds within a round trip. This member then either exits, because it has lost
 //! acknowledged data, or takes part in consensus. A voter that is down must not prevent an
-//! election, so the wait has a time limit.
+//! election. So the member waits for a silent voter only as long as for any call, and hardly at all
+//! if that voter refuses the connection, or if a leader calls.
 //!
 //! If all members have restarted, none of them remembers the acknowledgements, but their logs still
 //! exist. If a running voter has a longer log than this member, the additional entries may be
@@ -19,6 +20,7 @@
 //! The responses also reveal a second kind of older data, an outdated takeover. A voter with another
 //! history counts as silent.
 
+use super::term;
 use crate::{
     apply::Raft,
     guard::{ConsensusPermit, Refusal, acknowledged},
@@ -33,7 +35,7 @@ use std::{sync::Arc, time::Duration};
 use sternpost_proto::internal as pb;
 use tokio::{
     sync::watch,
-    time::{Instant, Sleep, sleep, timeout, timeout_at},
+    time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at},
 };
 
 /// For this many election timeouts after startup, a running voter with a longer log is preferred as
@@ -60,6 +62,10 @@ struct Voter {
     first: Option<VoterLog>,
     /// The voters in its member list.
     listed: Vec<u64>,
+    /// Whether its last answer has named a leader.
+    has_leader: bool,
+    /// Whether the last call has got neither an answer nor an error in time.
+    is_silent: bool,
 }
 
 /// A voter's vote and the last entry in its log.
@@ -91,7 +97,11 @@ impl StartupCheck {
         if let Ok(answers) = timeout_at(limit, join_all(first)).await {
             answers.into_iter().collect::<Option<()>>()?;
         }
+        self.wait_for_silent(&mut voters, begun).await?;
         self.adopt(&voters).await?;
+        if !voters.iter().any(|voter| voter.has_leader) {
+            term::raise_if_restored(&self.raft, &self.peers.guard).await?;
+        }
         self.permit.grant();
         let preferred = begun + self.election_timeout * PREFERENCE_ELECTIONS;
         while self.is_pending(&voters) && Instant::now() < preferred {
@@ -112,6 +122,17 @@ impl StartupCheck {
             tracing::info!(members, "startup check: no response from some members");
         }
         Some(())
+    }
+
+    /// A voter that only pauses may be the only one that remembers this member's acknowledgements.
+    async fn wait_for_silent(&self, voters: &mut [Voter], begun: Instant) -> Option<()> {
+        let asked = voters.iter_mut().map(|voter| self.while_silent(voter));
+        tokio::select! {
+            biased;
+            answers = join_all(asked) => answers.into_iter().collect(),
+            () = self.permit.leader_called() => Some(()),
+            () = sleep_until(begun + self.peers.timing.request()) => Some(()),
+        }
     }
 
     /// The check for data that is known to be an older copy.
@@ -175,6 +196,8 @@ impl StartupCheck {
             channel: self.peers.channel(id, &node.peer_urls, Purpose::Control),
             first: None,
             listed: Vec::new(),
+            has_leader: false,
+            is_silent: true,
         };
         Some(others.into_iter().map(voter).collect())
     }
@@ -190,12 +213,21 @@ impl StartupCheck {
         }
     }
 
+    async fn while_silent(&self, voter: &mut Voter) -> Option<()> {
+        while voter.is_silent {
+            self.ask(voter).await?;
+        }
+        Some(())
+    }
+
     /// Asks one voter. Returns `None` if this member is stopping.
     async fn ask(&self, voter: &mut Voter) -> Option<()> {
         let (timing, channel) = (self.peers.timing, &voter.channel);
-        let answer = ask_until_answered(timing, || channel.members(pb::MembersRequest {}));
+        let answer = ask_until_answered(timing, || channel.members(pb::MembersRequest::default()));
         let guard = &self.peers.guard;
-        let answer = match timeout(timing.lease(), answer).await {
+        let answer = timeout(timing.lease(), answer).await;
+        voter.is_silent = answer.is_err();
+        let answer = match answer {
             Ok(Ok(answer)) if guard.members_answer(&answer).ok()? => answer,
             _ => {
                 // This voter can't be elected either.
@@ -208,6 +240,7 @@ impl StartupCheck {
             .await
             .ok()?;
         let own = acknowledged::own(&self.log).await.ok()?;
+        voter.has_leader = answer.leader != 0;
         let listed = answer.members.iter().filter(|it| !it.is_learner);
         voter.listed = listed.filter_map(|it| Some(it.node.as_ref()?.id)).collect();
         let first = voter.first.get_or_insert(VoterLog {

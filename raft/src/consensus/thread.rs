@@ -148,12 +148,11 @@ async fn end(mut tasks: JoinSet<()>, raft: &Raft) {
 
 impl Engine {
     async fn start(self, member: u64, peers: Peers, log: LogStore) -> Result<Raft, OpenError> {
-        let refusal = peers.guard.permit.earlier_refusal();
-        let refusal = refusal.map(|it| it.to_string());
+        let guard = peers.guard.clone();
         let raft = Raft::build(member, Arc::new(self.config), peers, log, self.applier).await;
         let raft = raft.map_err(|error| OpenError::Consensus(error.to_string()))?;
         raft.run();
-        if let Err(error) = begin(&raft, member, &self.bootstrap, refusal).await {
+        if let Err(error) = begin(&raft, member, &self.bootstrap, &guard).await {
             let _ = raft.shutdown().await;
             return Err(error);
         }

@@ -12,6 +12,7 @@ use crate::types::{
 };
 use std::ops::ControlFlow;
 use sternpost_proto::internal::{self as pb, History, log_entry::Payload};
+use sternpost_storage::terms;
 
 type Checked<T = ()> = Result<T, Refusal>;
 
@@ -91,6 +92,7 @@ impl Guard {
         request: &pb::AppendRequest,
     ) -> Checked<u64> {
         let term = self.append(caller, request)?;
+        self.permit.note_leader();
         self.note(caller, term, request.leader_holds.as_ref());
         self.permit.given().await?;
         Ok(term)
@@ -106,6 +108,9 @@ impl Guard {
         request: &pb::VoteRequest,
         has_heard_leader: bool,
     ) -> Checked<u64> {
+        if self.predates_restore(request.last.as_ref()) {
+            return Err(self.report(Refusal::PredatesRestore(caller.from)));
+        }
         let term = own_term(request.vote.as_ref(), caller)?;
         takeover::compare(self, request.etcd_term)?;
         if request.addressee_has_run && self.parts.log.is_new() && !has_heard_leader {
@@ -139,6 +144,21 @@ impl Guard {
         }
     }
 
+    /// A request for `Members` from another process that runs as this member. Stops this one if the
+    /// other's log continues its own, because the other may have acknowledged the further entries.
+    pub(crate) async fn copy_calls(&self, copy: &pb::MemberCopy) {
+        let own = self.parts.identity.member_id;
+        let continues = |theirs| !history::conflict(&self.history(), theirs);
+        let theirs = copy.last.as_ref().map(log_id_from_message);
+        let position = acknowledged::own(&self.parts.log).await;
+        if copy.member_id == own
+            && copy.history.as_ref().is_some_and(continues)
+            && position.is_ok_and(|it| it.last < theirs)
+        {
+            self.stop(Refusal::LongerCopyRuns(own));
+        }
+    }
+
     /// The beginning of a snapshot.
     pub(crate) fn snapshot(&self) -> Checked {
         match self.permit.is_granted() {
@@ -166,28 +186,43 @@ impl Guard {
         takeover::compare(self, answer.etcd_term)
     }
 
-    /// The answer of a voter to `Members`. Returns false if the voter has another history, so that
-    /// nothing else in the answer counts. An error means that this member stops.
+    /// The answer of a voter to `Members`. Returns false if the voter has another history, or one
+    /// without a leader from before this member's restore, so that nothing else in the answer counts.
+    /// An error means that this member stops.
     pub(crate) fn members_answer(&self, answer: &pb::MembersResponse) -> Checked<bool> {
+        if answer.leader == 0 && self.predates_restore(answer.last.as_ref()) {
+            return Ok(false);
+        }
         takeover::compare(self, answer.etcd_term)?;
         let conflicts = |theirs| history::conflict(&self.history(), theirs);
         Ok(!answer.history.as_ref().is_some_and(conflicts))
     }
 
-    /// The answer to `Members` from this member's own listed URL. Stops this process if another one
-    /// runs there as the same member. A forced copy may run on, because it has other peers.
+    /// If the process at this member's listed URL is a rival with a shorter log, returns the request
+    /// that makes it stop.
+    pub async fn challenge(&self, answer: &pb::MembersResponse) -> Option<pb::MembersRequest> {
+        let theirs = answer.last.as_ref().map(log_id_from_message);
+        let last = acknowledged::own(&self.parts.log).await.ok()?.last;
+        (self.is_rival(answer) && last > theirs).then(|| pb::MembersRequest {
+            copy: Some(pb::MemberCopy {
+                member_id: answer.member_id,
+                last: last.as_ref().map(log_id_to_message),
+                history: Some(self.history()),
+            }),
+        })
+    }
+
+    /// The answer to `Members` from this member's own listed URL. Stops this process if a rival runs
+    /// there.
     ///
-    /// Returns whether to ask again. If this process is ahead of one that is still starting, the
-    /// startup check is about to stop that one, and the member needs one of the two.
+    /// Returns whether to ask again. If this process is ahead of one that takes no part in consensus,
+    /// that one is stopping or about to, and the member needs one of the two.
     pub async fn answer_at_own_url(&self, answer: &pb::MembersResponse) -> ControlFlow<()> {
-        let (own, view) = (self.parts.identity.member_id, self.parts.reads.view());
+        let own = self.parts.identity.member_id;
         if answer.member_id == own && answer.started_unix_nanos == self.started_unix_nanos {
             return ControlFlow::Break(());
         }
-        let is_peer = |id| id != own && view.members().iter().any(|(known, _)| known.0 == id);
-        let mut theirs = answer.members.iter().filter_map(|it| it.node.as_ref());
-        let is_rival = answer.member_id == own && theirs.any(|node| is_peer(node.id));
-        if !is_rival {
+        if !self.is_rival(answer) {
             return ControlFlow::Continue(());
         }
         let rival = Acknowledged {
@@ -195,11 +230,22 @@ impl Guard {
             last: answer.last.as_ref().map(log_id_from_message),
         };
         let position = acknowledged::own(&self.parts.log).await;
-        if !answer.takes_part && position.is_ok_and(|own| own > rival) {
+        if !answer.takes_part && position.is_ok_and(|own| own > rival || own.last > rival.last) {
             return ControlFlow::Continue(());
         }
         self.stop(Refusal::OriginalRuns(own));
         ControlFlow::Break(())
+    }
+
+    /// Whether another process answers as this member. A forced copy is no rival, because it has other
+    /// peers.
+    fn is_rival(&self, answer: &pb::MembersResponse) -> bool {
+        let (own, view) = (self.parts.identity.member_id, self.parts.reads.view());
+        let is_peer = |id| id != own && view.members().iter().any(|(known, _)| known.0 == id);
+        let mut theirs = answer.members.iter().filter_map(|it| it.node.as_ref());
+        answer.member_id == own
+            && answer.started_unix_nanos != self.started_unix_nanos
+            && theirs.any(|node| is_peer(node.id))
     }
 
     /// Stops this member if it lacks a term or an entry that another member says it has acknowledged.
@@ -266,7 +312,7 @@ impl Guard {
     fn repeats_term(&self, request: &pb::AppendRequest) -> bool {
         let repeats = |entry: &pb::LogEntry| match (&entry.payload, entry.log_id) {
             (Some(Payload::Blank(blank)), Some(id)) if blank.term_id != 0 => {
-                history::has_other_id(&self.history(), id.term, blank.term_id)
+                terms::has_other_id(&self.history(), id.term, blank.term_id)
             }
             _ => false,
         };

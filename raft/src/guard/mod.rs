@@ -8,7 +8,8 @@
 //! - `messages`: one method for each kind of message. `refusal`: the reasons, with their remedies.
 //! - `history`: whether two members have one history. `caller`: the origin of a call.
 //! - `acknowledged`, `permit`, `older_copy`: whether this member has lost acknowledged data.
-//! - `takeover`: whether its data is older than etcd's.
+//! - `takeover`: whether its data is older than etcd's. `restored`: whether another's is from before
+//!   a restore.
 //! - `earlier_versions`: the checks for members and data without the IDs of their terms.
 //!
 //! Only [`Guard::stop`] stops the member.
@@ -21,6 +22,7 @@ mod messages;
 mod older_copy;
 mod permit;
 mod refusal;
+mod restored;
 mod takeover;
 
 pub(crate) use self::{
@@ -34,7 +36,7 @@ pub use self::{
 
 use crate::{
     status::FaultReporter,
-    types::{Acknowledged, Identity},
+    types::{Acknowledged, Identity, LogId},
     wal::LogStore,
 };
 use parking_lot::Mutex;
@@ -96,13 +98,12 @@ impl Guard {
         }
         // In this order, a term that is being applied is in at least one list.
         let mut logged = self.parts.log.term_starts();
-        let view = self.parts.reads.view();
-        let applied = view.terms();
-        logged.retain(|start| applied.last().is_none_or(|it| it.last < start.first));
+        let stored = self.parts.reads.view().term_history();
+        logged.retain(|start| stored.applied.last().is_none_or(|it| it.last < start.first));
         History {
-            applied,
             logged,
-            last_keyless_write: view.last_keyless_write(),
+            inherited: Vec::new(),
+            ..stored
         }
     }
 
@@ -114,6 +115,19 @@ impl Guard {
     /// Whether this member has applied writes since its history has left `theirs`.
     pub fn has_writes_missing_from(&self, theirs: &History) -> bool {
         history::has_writes_missing_from(&self.history(), theirs)
+    }
+
+    /// Whether an earlier run has found that this data is an older copy, and the cluster may lack
+    /// what this member had acknowledged. Ask once the member has caught up.
+    pub fn was_rolled_back(&self) -> bool {
+        let terms = self.parts.reads.view().terms();
+        let is_applied = |entry: LogId| {
+            let mut spans = terms.iter().filter(|it| it.term == entry.leader_id.term);
+            spans.any(|it| entry.index <= it.last)
+        };
+        self.permit
+            .forgotten()
+            .is_some_and(|it| !it.last.is_some_and(is_applied))
     }
 
     /// Stops a removed member that would otherwise retire writes that its remover lacks.

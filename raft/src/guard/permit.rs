@@ -6,10 +6,10 @@
 //! `consensus::startup_check` asks them. Until then, votes and acknowledgements wait here.
 
 use super::Refusal;
-use crate::types::LogId;
+use crate::types::{Acknowledged, LogId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The progress of the startup check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,10 @@ pub(crate) struct ConsensusPermit {
     ahead: Mutex<BTreeMap<u64, LogId>>,
     /// Set while the data is marked as an older copy by an earlier run.
     earlier_refusal: Mutex<Option<Refusal>>,
+    /// What that mark says the member has acknowledged. It stays set after the mark is removed.
+    forgotten: Mutex<Option<Acknowledged>>,
+    /// Notified by a leader's heartbeat, which itself waits for the permission.
+    leader_called: Notify,
 }
 
 impl ConsensusPermit {
@@ -43,7 +47,25 @@ impl ConsensusPermit {
     }
 
     pub(crate) fn set_earlier_refusal(&self, refusal: Option<Refusal>) {
+        if let Some(Refusal::OlderCopy { acknowledged, .. }) = refusal {
+            *self.forgotten.lock() = Some(acknowledged);
+        }
         *self.earlier_refusal.lock() = refusal;
+    }
+
+    pub(super) fn forgotten(&self) -> Option<Acknowledged> {
+        *self.forgotten.lock()
+    }
+
+    pub(super) fn note_leader(&self) {
+        if !self.is_granted() {
+            self.leader_called.notify_one();
+        }
+    }
+
+    /// Waits until a leader has sent a heartbeat.
+    pub(crate) async fn leader_called(&self) {
+        self.leader_called.notified().await;
     }
 
     /// Ends the refusal of an earlier run, unless this run has refused the data too. Returns whether

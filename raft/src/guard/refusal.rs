@@ -40,6 +40,12 @@ pub(crate) enum Refusal {
          command that restores each history"
     )]
     OtherFounding { theirs: u64, own: u64 },
+    #[error(
+        "member {0:x} has writes from before this member was restored, so it gets no vote: to keep these writes, \
+         start more of its cluster's members, or restore all members from its data directory; to give them up, \
+         restore it from the same source as this one"
+    )]
+    PredatesRestore(u64),
     #[error("the caller is founding a cluster, but this member has the data of one")]
     Founder,
     #[error(
@@ -102,6 +108,11 @@ pub(crate) enum Refusal {
          stopped, or make it a cluster of its own with `sternpost snapshot restore`"
     )]
     OriginalRuns(u64),
+    #[error(
+        "another process runs as member {0:x} and has the longer log, so this one has an older copy of its data: move \
+         the other's data here, or replace the member"
+    )]
+    LongerCopyRuns(u64),
     #[error(
         "this member was removed by a cluster that lacks some of its writes, so it keeps its data: compare the two \
          histories with `sternpost check DATA-DIR...`, and empty the volumes of the one to give up"

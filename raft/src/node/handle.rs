@@ -5,7 +5,8 @@ use super::{assembly::Callers, scrubber::Scrubber, threads::Threads};
 use crate::{
     apply::{Feed, Raft},
     consensus::{
-        ChangeRequest, Context, LeaderOps, MembershipChange, Opened, Progress, roster::ListedMember,
+        ChangeRequest, Context, LeaderOps, MembershipChange, Opened, Progress,
+        roster::ListedMember, term,
     },
     housekeeping::{ReclaimRequest, Waiter},
     peer::{Endpoint, EndpointParts, PeerService},
@@ -288,6 +289,12 @@ impl RaftNode {
     pub async fn hand_over(&self, candidates: &[u64]) -> Result<(), TransferError> {
         let accepts = |id| candidates.contains(&id);
         self.inner.lead.hand_over(accepts).await
+    }
+
+    /// Continues in a term above all that clients have seen. That takes an election.
+    pub async fn raise_term(&self) {
+        // It fails only while the node stops.
+        let _ = term::raise(&self.inner.raft).await;
     }
 
     /// The half-open range of entries in the log, in openraft's indexes.

@@ -52,6 +52,8 @@ pub struct NewestState {
     pub committed: StatePoint,
     /// The number of events in the history; 0 if the store is damaged.
     pub events: u64,
+    /// Whether the log clears an alarm that the store lacks.
+    pub has_missed_alarm: bool,
     /// The last entries that led to `view`, by index, if all members have them in the same form.
     pub entries: BTreeMap<u64, Fingerprint>,
 }
@@ -171,6 +173,7 @@ pub(super) fn replay(
     }
     let (points, added) = (std::mem::take(&mut replay.points), replay.events);
     let last = replay.applied().map(|it| log_id(it.term, it.index));
+    let has_missed_alarm = replay.has_missed_alarm;
     let view = replay.finish();
     let comparable = last.filter(|_| view.digest_is_comparable());
     Ok(last.map(|_| NewestState {
@@ -179,6 +182,7 @@ pub(super) fn replay(
         points,
         committed: committed.unwrap_or_default(),
         events: events + added,
+        has_missed_alarm,
         entries: fingerprints(log.iter().flat_map(|it| it.entries_back_from(comparable))),
     }))
 }

@@ -90,6 +90,20 @@ impl IntactLog {
         commands.any(|it| is_write(&it))
     }
 
+    /// The feature level that the first command after the entry `index` names.
+    pub fn level_after(&self, index: u64) -> Option<u32> {
+        let later = self.0.ids().filter(|it| it.index > index);
+        let commands = later.filter_map(|id| Some((id.index, command_of(&self.0.entry(id)?)?)));
+        Some(
+            commands
+                .min_by_key(|it| it.0)?
+                .1
+                .header
+                .as_ref()?
+                .feature_level,
+        )
+    }
+
     /// Whether this log, up to the end of a store, has the store's last put and then only puts that
     /// may have been rejected, or has no put to compare. The log doesn't record rejections, so the
     /// answer is a false no if it begins after that put and has only rejected ones.

@@ -1,6 +1,5 @@
-//! Reads the log of a member that is not running. Startup uses this if it finds etcd's data next to
-//! the log: startup then needs to know which entries the member has accepted since it was migrated
-//! from etcd.
+//! Reads the log of a member that is not running. A start needs it to know which entries the member
+//! has accepted since it has taken over etcd's data, and whom `--force-new-cluster` would remove.
 
 use super::log_builder::Silent;
 use crate::{
@@ -9,7 +8,8 @@ use crate::{
 };
 use openraft::RaftLogReader as _;
 use std::{io, ops::Range, path::Path, sync::Arc};
-use sternpost_proto::internal;
+use sternpost_proto::internal::{self, log_entry::Payload};
+use sternpost_storage::ReadView;
 use tokio::runtime::{Builder, Runtime};
 
 /// An existing log. Its methods block, so it must not be used on a Tokio runtime.
@@ -19,6 +19,7 @@ pub struct LogReader {
     /// The log's directory, for error messages.
     dir: String,
     vote: (u64, u64),
+    member: u64,
 }
 
 impl LogReader {
@@ -42,6 +43,7 @@ impl LogReader {
             runtime,
             dir: dir.display().to_string(),
             vote: vote.map_or((0, 0), |vote| (vote.term, vote.node_id)),
+            member: found.identity.member_id,
         })
     }
 
@@ -71,6 +73,28 @@ impl LogReader {
             }
         }
         Ok(())
+    }
+
+    /// Whether another member votes after the last entry. `stored` is the state of the store.
+    pub fn has_other_voters(&mut self, stored: &ReadView) -> Result<bool, OpenError> {
+        let own = self.member;
+        let mut members = stored.members().iter();
+        let mut has_others =
+            members.any(|(id, it)| id.0 != own && !it.is_learner && !it.is_joining);
+        let applied = stored.applied().map(|it| it.index);
+        self.each(&mut |entry| {
+            let membership = match entry.payload {
+                Some(Payload::Membership(membership)) => Some(membership),
+                Some(Payload::EtcdChange(change)) => change.membership,
+                _ => None,
+            };
+            if let Some(membership) =
+                membership.filter(|_| entry.log_id.map(|it| it.index) > applied)
+            {
+                has_others = membership.configs.iter().any(|it| it.ids != [own]);
+            }
+        })?;
+        Ok(has_others)
     }
 
     fn open_error(&self, error: &io::Error) -> OpenError {

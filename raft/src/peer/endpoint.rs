@@ -409,7 +409,7 @@ impl Endpoint {
     pub async fn members(
         &self,
         caller: &Caller,
-        _request: pb::MembersRequest,
+        request: pb::MembersRequest,
     ) -> Result<pb::MembersResponse, PeerError> {
         let Identity {
             member_id,
@@ -422,6 +422,9 @@ impl Endpoint {
             from: 0,
             ..*caller
         })?;
+        if let Some(copy) = &request.copy {
+            self.parts.guard.copy_calls(copy).await;
+        }
         let (vote, last) = self.raft_status().await?;
         let acknowledged = self.parts.guard.acknowledged.of(caller.from);
         let leadership = *self.parts.leadership.borrow();

@@ -20,7 +20,7 @@ pub(super) async fn reachable(parts: &EndpointParts, members: &[u64]) -> Vec<u64
         let id = route.caller.to;
         let channel = parts.transport.channel(route);
         calls.push(async move {
-            let answer = timeout(limit, channel.members(pb::MembersRequest {})).await;
+            let answer = timeout(limit, channel.members(pb::MembersRequest::default())).await;
             matches!(answer, Ok(Ok(_))).then_some(id)
         });
     }

@@ -6,6 +6,7 @@
 
 mod acknowledged;
 mod append_guard;
+pub(crate) mod clock_term;
 pub mod codec;
 mod error;
 pub(crate) mod etcd_change;

@@ -153,5 +153,6 @@ fn verb_name(command: &Command) -> &'static str {
         Some(Verb::Auth(_)) => "auth",
         Some(Verb::Login(_)) => "login",
         Some(Verb::DigestBase(_)) => "digest_base",
+        Some(Verb::RaiseRevision(_)) => "raise_revision",
     }
 }

@@ -37,7 +37,7 @@ const _: () = {
     assert!(LEASE + 2 * TURN_MARGIN < LEADER_LOST);
     // A follower keeps its leader although two heartbeats in a row are lost.
     assert!(3 * ASK_AGAIN + TICK < LEASE);
-    // The startup check can repeat a request, and delays no election.
+    // The startup check can repeat a request, and a stopped voter delays no election.
     assert!(ASK_AGAIN < STARTUP_WAIT && STARTUP_WAIT < LEASE);
     // A leader gives up no read while it reports that it leads.
     assert!(LEADER_LOST < ROUND);
@@ -104,7 +104,7 @@ impl Timing {
         self.percent(ASK_AGAIN)
     }
 
-    /// How long a starting member waits for voters that may be down.
+    /// How long a starting member keeps asking voters that refuse the connection.
     pub(crate) fn startup_wait(self) -> Duration {
         self.percent(STARTUP_WAIT)
     }

@@ -287,7 +287,10 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
         async move {
             let channel = GrpcTransport::plain(ELECTION).channel(route);
             let vote = channel.vote(VoteRequest::default());
-            let (vote, members) = (vote.await.unwrap_err(), channel.members(MembersRequest {}));
+            let (vote, members) = (
+                vote.await.unwrap_err(),
+                channel.members(MembersRequest::default()),
+            );
             (vote, members.await)
         }
     };
@@ -329,7 +332,7 @@ async fn a_channel_skips_the_url_of_another_member() {
     let mut route = cluster.route(1, caller);
     route.urls.extend(cluster.route(2, caller).urls);
     let channel = GrpcTransport::plain(ELECTION).channel(route);
-    with_timeout(channel.members(MembersRequest {}))
+    with_timeout(channel.members(MembersRequest::default()))
         .await
         .unwrap();
     cluster.stop_all().await;

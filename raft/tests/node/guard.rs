@@ -463,7 +463,7 @@ async fn a_copy_yields_to_its_original_unless_that_is_about_to_stop() {
         let guard = node.endpoint().guard();
         let itself = node
             .endpoint()
-            .members(&second(), pb::MembersRequest {})
+            .members(&second(), pb::MembersRequest::default())
             .await;
         let forced = pb::MembersResponse {
             members: vec![listed(1)],

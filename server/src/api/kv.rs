@@ -1,6 +1,7 @@
 //! The KV service: ranges, puts, deletes, transactions, compactions.
 
 use super::{generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate};
+use crate::member::Unfit;
 use crate::{
     actor::Actor,
     admission::{CALL_COST, Charges},
@@ -75,7 +76,7 @@ async fn range(
 ) -> Result<Reply<pb::RangeResponse>, Status> {
     let Services { member, reader, .. } = &*services;
     reader.check_learner(&request)?;
-    if !request.serializable {
+    if !request.serializable || member.shedding.reason() == Some(Unfit::Diverged) {
         member.shedding.check()?;
     }
     validate::range(&request)?;

@@ -8,10 +8,10 @@ use chrono::Utc;
 use std::{ops::ControlFlow, sync::Arc};
 use sternpost_backup::{
     Name,
-    increment::{self, FORMAT},
+    increment::{self, FORMAT, FORMAT_WITH_JUMP},
 };
 use sternpost_proto::internal::{ArchivedRow, Increment};
-use sternpost_storage::{Fault, JournalSlice, ReadView, StatePoint};
+use sternpost_storage::{Fault, JournalSlice, ReadView, StatePoint, terms};
 
 /// The maximum number of entries in an increment.
 const ENTRIES_MAX: u64 = 32_768;
@@ -105,8 +105,11 @@ pub fn next(
         after: after.index,
         ..Name::at(session.timeline(), last, unix_millis)
     };
+    let has_jump = changes.iter().any(|it| it.raised_revision.is_some());
     let increment = Increment {
-        format: FORMAT,
+        format: if has_jump { FORMAT_WITH_JUMP } else { FORMAT },
+        history: Some(terms::as_of(&view.term_history(), last)),
+        feature_level: view.feature_level(),
         cluster_id: reader.member.identity.cluster_id,
         timeline: name.timeline,
         after_index: after.index,
@@ -140,7 +143,7 @@ fn rows(
     // All rows share one buffer. While the buffer is being filled, only the lengths of the rows are
     // recorded.
     let (mut data, mut lengths) = (BytesMut::new(), Vec::new());
-    let (mut newest, mut is_full) = (first - 1, false);
+    let (mut previous, mut newest, mut is_full) = (first - 1, first - 1, false);
     loop {
         let mut count = 0;
         let is_last = history.step(&mut |key, value| {
@@ -151,7 +154,9 @@ fn rows(
             if is_full {
                 return ControlFlow::Break(());
             }
-            newest = revision;
+            if revision != newest {
+                (previous, newest) = (newest, revision);
+            }
             data.extend_from_slice(key);
             data.extend_from_slice(value);
             lengths.push((key.len(), value.len()));
@@ -164,8 +169,8 @@ fn rows(
         if data.len() + lengths.len() * ROW_BYTES > memory_max {
             // The earlier revisions get an increment of their own.
             drop((data, lengths));
-            return match newest > first {
-                true => rows(reader, view, first, newest - 1),
+            return match previous >= first {
+                true => rows(reader, view, first, previous),
                 false => Ok(None),
             };
         }

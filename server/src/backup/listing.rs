@@ -3,7 +3,7 @@
 
 use anyhow::anyhow;
 use std::time::Duration;
-use sternpost_backup::{Catalog, Location, Repository, Scope};
+use sternpost_backup::{Location, Repository, Scope};
 use tokio::sync::{Mutex, oneshot};
 
 const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -11,11 +11,11 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Allows one listing at a time, however many consoles are open.
 static LISTING: Mutex<()> = Mutex::const_new(());
 
-/// Opens a location, and returns the catalog that `load` reads from it.
-pub async fn list_catalog(
+/// Opens a location, and returns what `load` reads from it.
+pub async fn list_catalog<T: Send + 'static>(
     location: Location,
-    load: impl AsyncFnOnce(&Repository) -> anyhow::Result<Catalog> + Send + 'static,
-) -> anyhow::Result<Catalog> {
+    load: impl AsyncFnOnce(&Repository) -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
     let turn = LISTING.lock().await;
     let (sender, listed) = oneshot::channel();
     // A location that hangs must block neither the caller's thread nor the exit of the process.
@@ -33,7 +33,7 @@ pub async fn list_catalog(
     listed.await?
 }
 
-fn block_on(listing: impl Future<Output = anyhow::Result<Catalog>>) -> anyhow::Result<Catalog> {
+fn block_on<T>(listing: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();

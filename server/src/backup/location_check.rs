@@ -6,7 +6,10 @@ use crate::cluster;
 use anyhow::anyhow;
 use std::{collections::BTreeMap, time::Duration};
 use sternpost_backup::{Catalog, Name, Repository, Timeline};
-use sternpost_storage::StatePoint;
+use sternpost_storage::{
+    StatePoint,
+    terms::{Relation, compare},
+};
 use tokio::time::Instant;
 
 /// The time between checks, as a multiple of the archive's interval.
@@ -109,6 +112,7 @@ pub async fn own_timeline(
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
     let member = &session.context.reader.member;
+    let mut is_rolled_back = false;
     if timeline.was_taken_at(&own_hosts(&member.config)) == Some(false) {
         tracing::warn!(
             timeline = timeline.id,
@@ -116,7 +120,9 @@ pub async fn own_timeline(
         );
     } else if let Some(foreign) = foreign_file(session, repository, &timeline).await? {
         tracing::warn!(file = %foreign, "the backups contain changes that this cluster doesn't have: beginning a new timeline");
+        is_rolled_back = true;
     } else {
+        notice_forced_rollback(session, &catalog);
         return Ok(timeline);
     }
     let journal = member.node.reads().journal();
@@ -132,8 +138,32 @@ pub async fn own_timeline(
     )
     .await;
     begun.map_err(|error| anyhow!("{}", error.text()))?;
+    if is_rolled_back {
+        let highest = timeline.names().map(|it| it.revision).max();
+        member.rolled_back.send_replace(highest.unwrap_or(0));
+    }
     session.ended.cancel();
     Err(anyhow!("the cluster has begun a new timeline"))
+}
+
+/// `--force-new-cluster` begins a timeline of its own. On an older copy of the only voter, just the
+/// backups of the parent timeline show that revisions are lost.
+fn notice_forced_rollback(session: &BackupSession<'_>, catalog: &Catalog) {
+    let member = &session.context.reader.member;
+    let is_forced =
+        member.config.force_new_cluster && member.config.sternpost_raise_revision.is_none();
+    let ([own, parent, ..], true) = (&session.lineage[..], is_forced) else {
+        return;
+    };
+    let names = catalog
+        .get(parent.timeline)
+        .into_iter()
+        .flat_map(Timeline::names);
+    let highest = names.map(|it| it.revision).max().unwrap_or(0);
+    // After the jump, all of the parent's revisions are compacted.
+    if highest > own.parent_revision && member.node.reads().view().compact_revision() <= highest {
+        member.rolled_back.send_replace(highest);
+    }
 }
 
 /// A file of the timeline with a state that this cluster never had.
@@ -145,13 +175,26 @@ async fn foreign_file(
     let node = &session.context.reader.member.node;
     // All listed states were committed, so a view taken after `read_index` has passed them.
     node.read_index().await?;
-    let (now, journal) = (node.reads().view().point(), node.reads().journal());
+    let (view, journal) = (node.reads().view(), node.reads().journal());
+    let (now, history) = (view.point(), view.term_history());
+    drop(view);
     let is_foreign = |point: StatePoint| match journal.point(point.index) {
         Some(own) => own != point,
         None => point != now && (point.index >= now.index || point.revision > now.revision),
     };
     let foreign = timeline.names().find(|name| is_foreign(name.point()));
-    // The journal may begin after the archive's end. Then only the keys can be compared.
+    // The journal may begin after the archive's end. Then the terms are compared, or else the keys.
+    let newest = timeline
+        .names()
+        .max()
+        .filter(|it| journal.point(it.index).is_none());
+    if let (None, Some(newest)) = (foreign, newest) {
+        match compare(&history, &timeline.history_of(repository, newest).await?).relation {
+            Relation::Contains => return Ok(None),
+            Relation::IsContained | Relation::Forked => return Ok(Some(newest)),
+            Relation::Unknown => {}
+        }
+    }
     let last = timeline
         .increments
         .iter()

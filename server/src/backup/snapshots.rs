@@ -119,6 +119,7 @@ async fn take(
         bytes,
     };
     let completed = session.ended.run_until_cancelled(async {
+        let history = view.term_history();
         let hash = reader.hash_view(view, 0).await;
         let hash = hash.map_err(|error| anyhow!("{}", error.text()))?;
         let hash = HashKv {
@@ -131,6 +132,7 @@ async fn take(
             reason,
             join_hosts: member.config.join_hosts(),
             ..Description::new(hash, bytes, member.identity.cluster_id, taken_at)
+                .with_history(Some(&history))
         };
         complete(
             session,

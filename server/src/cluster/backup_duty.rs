@@ -173,7 +173,8 @@ impl BackupDuty {
         self.state.lock().answers.insert(id, answer);
     }
 
-    /// On the leader, chooses the assignee among itself and the followers that have caught up.
+    /// On the leader, chooses the assignee among itself and the followers that have caught up. A
+    /// member with wrong data takes no backups.
     pub fn assign(&self, member: &Member) {
         let leads = member.leadership.leading_term().is_some();
         let Some(since) = member.leadership.elected_at().filter(|_| leads) else {
@@ -185,9 +186,9 @@ impl BackupDuty {
         let members = view.members().iter().map(|(id, _)| id.0);
         let mut followers: Vec<u64> = members.filter(|id| *id != own).collect();
         let may_choose = followers.is_empty() || now.duration_since(since) >= REASSIGN_DELAY;
-        followers.retain(|id| progress.has_caught_up(*id));
+        followers.retain(|id| progress.has_caught_up(*id) && !view.is_diverged(*id));
         let mut state = self.state.lock();
-        let own_if_capable = state.is_capable.then_some(own);
+        let own_if_capable = (state.is_capable && !view.is_diverged(own)).then_some(own);
         state.choose(now, may_choose, own_if_capable, &followers);
         if state.chosen.is_some_and(|(id, _)| id == own) {
             state.until = Some(now + ASSIGNMENT_TTL);

@@ -67,7 +67,7 @@ impl LeaderLink {
 
     /// The member list at the other end of a channel, if it answers in time.
     pub async fn members(&self, channel: &dyn PeerChannel) -> Option<pb::MembersResponse> {
-        let call = channel.members(pb::MembersRequest {});
+        let call = channel.members(pb::MembersRequest::default());
         let deadline = Instant::now() + self.member.config.request_timeout();
         timeout_at(deadline, call).await.ok()?.ok()
     }

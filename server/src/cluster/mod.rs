@@ -13,12 +13,14 @@
 //! - `backup_duty` decides which member takes the cluster's backups.
 //! - `publish` writes this member's name and client URLs to the member list. `version` sets the
 //!   cluster version. `timeline` prepares the timelines that `publish` proposes.
+//! - `breaks` raises the revision and the term after a restore or a rollback.
 //! - `feature_level` turns on new log commands once all members support them.
 //! - `mixed` has the server's part while other members may run etcd.
 //! - `follow` reacts to changes of the member list and of authentication.
 
 mod announce;
 mod backup_duty;
+mod breaks;
 mod callback;
 mod change;
 mod consistency;
@@ -40,6 +42,7 @@ mod timeline;
 mod version;
 
 pub use backup_duty::BackupDuty;
+pub use breaks::run as follow_rollbacks;
 pub use callback::Callbacks;
 pub use change::{Change, Membership};
 pub use consistency::{ConsistencyChecker, run as compare};

@@ -1,4 +1,5 @@
-//! Stops a copy of a member's data that runs beside its original.
+//! Stops one of two processes that run on copies of a member's data. The longer log stays, and of
+//! equal ones that at the listed URL.
 //!
 //! Two processes with one member ID could both vote in one term. A clone has the flags of its
 //! original, so only the answer at the member's listed URLs tells them apart. A member that has moved,
@@ -8,10 +9,13 @@
 use super::leader::LeaderLink;
 use crate::member::Member;
 use std::{sync::Arc, time::Duration};
+use sternpost_proto::internal::MembersResponse;
 use tokio::time::{sleep, timeout};
 
 /// The pause between two attempts. It is short, because both processes can vote until one succeeds.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest further pause while there is a leader. The original may start at any time.
+const CALM_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Runs until it is known which process has this member's place.
 pub async fn run(member: Arc<Member>, link: Arc<LeaderLink>) {
@@ -21,7 +25,7 @@ pub async fn run(member: Arc<Member>, link: Arc<LeaderLink>) {
     while let Some(urls) = listed_urls(&member) {
         // A mixed cluster has connections only to its other members.
         if member.mixed().is_none()
-            && let Some(answer) = link.members(&*link.channel(0, urls)).await
+            && let Some(answer) = ask(&member, &link, urls).await
             && guard.answer_at_own_url(&answer).await.is_break()
         {
             return;
@@ -30,10 +34,21 @@ pub async fn run(member: Arc<Member>, link: Arc<LeaderLink>) {
         if let Some(leader) = member.leadership.now().leader {
             let lost = timeout(calm_interval, member.leadership.lost(leader)).await;
             if lost.is_err() {
-                calm_interval *= 2;
+                calm_interval = CALM_INTERVAL_MAX.min(2 * calm_interval);
             }
         }
     }
+}
+
+/// Asks the process at these URLs. If it is a rival with a shorter log, tells it so.
+async fn ask(member: &Member, link: &LeaderLink, urls: Vec<String>) -> Option<MembersResponse> {
+    let channel = link.channel(0, urls);
+    let answer = link.members(&*channel).await?;
+    let Some(challenge) = member.node.endpoint().guard().challenge(&answer).await else {
+        return Some(answer);
+    };
+    let answer = timeout(member.config.request_timeout(), channel.members(challenge));
+    answer.await.ok()?.ok()
 }
 
 /// This member's listed peer URLs, unless it has no peers, or `--sternpost-join` checks the process.

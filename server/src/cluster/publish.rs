@@ -3,7 +3,7 @@
 
 use crate::{
     actor::Actor,
-    cluster::{timeline, version},
+    cluster::{breaks, timeline, version},
     error::ApiError,
     member::Member,
     read::Reader,
@@ -96,7 +96,7 @@ async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiErro
     if !has_version && member.mixed().is_none() && member.leadership.leading_term().is_some() {
         version::propose(proposer, CLUSTER_VERSION).await?;
     }
-    Ok(())
+    breaks::jump_if_urgent(proposer).await
 }
 
 /// Without `--initial-advertise-peer-urls`, `migrate` and `snapshot restore` list the only member at

@@ -4,7 +4,9 @@
 //! shed them. It does so only while the other voters have a quorum that is better off. Otherwise the
 //! clients would have nowhere to go, and couldn't delete keys on a full cluster.
 //!
-//! A leader that can't read its data also transfers leadership. It may be unable to load the leases
+//! A member whose data is known to be wrong sheds its readers in any case.
+//!
+//! A leader that can't read or trust its data also transfers leadership. It may be unable to load the leases
 //! or to send a snapshot, and no other member can do that in its place.
 
 use crate::{
@@ -39,8 +41,10 @@ pub async fn run(member: Arc<Member>) {
     loop {
         // At the edge of its space, a member would otherwise change its mind with each flush.
         let stays_full = reason == Some(Unfit::Full) && member.node.space().room_bytes() == 0;
-        let trouble = disk_trouble(member).or(stays_full.then_some(Unfit::Full));
+        let trouble = divergence(member).or_else(|| disk_trouble(member));
+        let trouble = trouble.or(stays_full.then_some(Unfit::Full));
         reason = match trouble {
+            Some(Unfit::Diverged) => trouble,
             Some(_) if member.others_have_room(1).await => {
                 lag.goal = None;
                 trouble
@@ -48,7 +52,9 @@ pub async fn run(member: Arc<Member>) {
             _ => (lag.is_behind(member, reason.is_some()).await).then_some(Unfit::Behind),
         };
         member.shedding.set(reason);
-        if trouble == Some(Unfit::Unreadable) && member.leadership.leading_term().is_some() {
+        if matches!(trouble, Some(Unfit::Unreadable | Unfit::Diverged))
+            && member.leadership.leading_term().is_some()
+        {
             hand_over(member).await;
         }
         sleep(CHECK_INTERVAL + trouble.or(reason).map_or(Duration::ZERO, |_| ASK_PAUSE)).await;
@@ -64,8 +70,14 @@ async fn hand_over(member: &Member) {
     if !fit.is_empty()
         && let Err(error) = member.node.hand_over(&fit).await
     {
-        tracing::warn!(%error, "leadership transfer failed; this member leads with unreadable data");
+        tracing::warn!(%error, "leadership transfer failed; this member leads with unusable data");
     }
+}
+
+fn divergence(member: &Member) -> Option<Unfit> {
+    let view = member.node.reads().view();
+    view.is_diverged(member.identity.member_id)
+        .then_some(Unfit::Diverged)
 }
 
 fn disk_trouble(member: &Member) -> Option<Unfit> {

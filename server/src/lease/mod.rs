@@ -269,6 +269,7 @@ impl CountdownTask {
                     }
                 }
                 StateChange::Compacted(_)
+                | StateChange::Raised(_)
                 | StateChange::Members
                 | StateChange::Alarms
                 | StateChange::Auth

@@ -71,6 +71,8 @@ pub struct Member {
     pub role: Arc<MemberRole>,
     /// Whether clients are sent to other members.
     pub shedding: Shedding,
+    /// Changed when the backups show that the cluster was rolled back, to their highest revision.
+    pub rolled_back: tokio::sync::watch::Sender<i64>,
     /// Whether the other voters can serve.
     pub peers: PeerTable,
     /// The tokens of authenticated users.
@@ -115,6 +117,7 @@ impl Member {
             memory_limit: config.memory().limit.into(),
             role: member_role,
             shedding: Shedding::default(),
+            rolled_back: tokio::sync::watch::Sender::new(0),
             peers: PeerTable::default(),
             tokens,
             leadership: LeadershipView::new(identity.member_id, node.leadership()),
@@ -309,8 +312,8 @@ impl LocalMember for Member {
         self.role.is_learner()
     }
 
-    fn is_shedding(&self) -> bool {
-        self.shedding.is_active()
+    fn unfit(&self) -> Option<Unfit> {
+        self.shedding.reason()
     }
 
     fn shedding_begun(&self) -> Option<CancellationToken> {

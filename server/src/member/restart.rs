@@ -42,6 +42,8 @@ pub fn request_recovery(member: &Path, known: i64) -> io::Result<()> {
 pub fn resume(config: &mut Config) {
     if let Ok(forced) = env::var(FORCED) {
         config.force_new_cluster = forced == "true";
+        // A recovery that raises the revision is requested by its marker.
+        config.sternpost_raise_revision = Some(false);
     }
 }
 

@@ -14,6 +14,9 @@ pub enum Unfit {
     Unreadable,
     /// The disk hangs, for example, or a snapshot takes long or doesn't fit.
     Behind,
+    /// The CORRUPT alarm says that the data differs from that of the others. Only reads are refused,
+    /// because the alarm rejects the writes.
+    Diverged,
 }
 
 impl Unfit {
@@ -22,6 +25,7 @@ impl Unfit {
             Self::Full => "no space left on device",
             Self::Unreadable => "stored data can't be read",
             Self::Behind => "this member has fallen behind the others",
+            Self::Diverged => "this member's data differs from that of the others",
         }
     }
 }
@@ -38,6 +42,11 @@ impl Shedding {
     /// Whether calls that need the cluster are refused.
     pub fn is_active(&self) -> bool {
         self.is_active.load(Relaxed)
+    }
+
+    /// Why they are refused, if they are.
+    pub fn reason(&self) -> Option<Unfit> {
+        self.is_active().then(|| self.state.lock().0).flatten()
     }
 
     /// Whether they are refused because this member lacks the others' entries.

@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::BoxFuture;
 use std::{fs, time::Duration};
 use sternpost_autojoin::Archive;
-use sternpost_backup::{Catalog, Location, lineage};
+use sternpost_backup::{Catalog, Location, Repository, Timeline, lineage};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
 use sternpost_raft::RaftNode;
@@ -44,7 +44,10 @@ impl MemberArchive {
                 "a member with --wal-dir can't restore its backups: run `sternpost snapshot restore`, or add --from member"
             );
         }
-        let state = request.state.context("the request names no state")?;
+        let state = request
+            .state
+            .as_ref()
+            .context("the request names no state")?;
         let mut options = config.sternpost_restore_options.clone();
         // The other options choose a state for a start without data.
         options.retain(|it| it.starts_with("identity="));
@@ -72,25 +75,28 @@ impl Archive for MemberArchive {
         };
         let cluster_id = self.node.identity().cluster_id;
         let lineage = lineage::of(self.node.reads().view().lineage(), cluster_id);
-        let mut catalog = list_catalog(plan.location, async move |repository| {
-            Catalog::load_around(repository, Some(&format!("{cluster_id:016x}"))).await
+        let hosts = own_hosts(&self.config);
+        list_catalog(plan.location, async move |repository| {
+            let cluster = format!("{cluster_id:016x}");
+            let mut catalog = Catalog::load_around(repository, Some(&cluster)).await?;
+            let (own, highest_revision) = (lineage[0].timeline, catalog.highest_revision(&lineage));
+            catalog.retain_hosts(&hosts);
+            let end = match catalog.continuation(own) {
+                Some(timeline) => end_of(timeline, repository, own).await?,
+                None if catalog
+                    .get(cluster_id)
+                    .is_some_and(|it| it.fulls.is_empty() && !it.restorable().is_empty()) =>
+                {
+                    bail!("they name no log entries, so only `sternpost check` can compare them")
+                }
+                None => None,
+            };
+            Ok(FindArchiveEndResponse {
+                end,
+                highest_revision,
+            })
         })
-        .await?;
-        let own = lineage[0].timeline;
-        let highest_revision = catalog.highest_revision(&lineage);
-        catalog.retain_hosts(&own_hosts(&self.config));
-        let timeline = catalog.continuation(own);
-        let last = timeline.and_then(|it| it.ranges().pop()).map(|it| it.last);
-        Ok(FindArchiveEndResponse {
-            end: last.map(|it| ArchiveEnd {
-                timeline: it.timeline,
-                index: it.index,
-                revision: it.revision,
-                unix_millis: it.unix_millis,
-                is_later_timeline: it.timeline != own,
-            }),
-            highest_revision,
-        })
+        .await
     }
 
     async fn restore(
@@ -113,4 +119,23 @@ impl Archive for MemberArchive {
         layout::rename(&restore.staging, &recovered)
             .map_err(|error| anyhow!("can't keep the restored data: {error}"))
     }
+}
+
+/// The last restorable state of a timeline, for a member on the timeline `own`.
+async fn end_of(
+    timeline: &Timeline,
+    repository: &Repository,
+    own: u64,
+) -> anyhow::Result<Option<ArchiveEnd>> {
+    let Some(last) = timeline.ranges().pop().map(|it| it.last) else {
+        return Ok(None);
+    };
+    Ok(Some(ArchiveEnd {
+        timeline: last.timeline,
+        index: last.index,
+        revision: last.revision,
+        unix_millis: last.unix_millis,
+        is_later_timeline: last.timeline != own,
+        history: Some(timeline.newest_history(repository, last).await?),
+    }))
 }

@@ -1,4 +1,5 @@
-//! Recovers from a lost quorum with the member's own data, at a revision that no client has seen.
+//! Recovers from a lost quorum with the member's own data, at a revision and a term that no client
+//! has seen.
 //!
 //! Before the member serves anything, it runs once as the only member, so that it applies its whole
 //! log. Then it purges that log and changes the store. No other member exists at that point, and
@@ -7,42 +8,50 @@
 use crate::{cluster, member::restart};
 use anyhow::{anyhow, bail};
 use chrono::Utc;
-use std::time::Duration;
+use std::{io, time::Duration};
 use sternpost_backup::unused_revision;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap::DataDir;
 use sternpost_process::descriptors;
-use sternpost_raft::{RaftNode, Stores, purge_log};
-use sternpost_storage::{Importer, StorageOptions};
+use sternpost_raft::{LogReader, RaftNode, Stores, purge_log};
+use sternpost_storage::{Importer, StorageOptions, offline::Replay};
 use tokio::runtime::Builder;
 
 /// How often to check whether the log is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Executes a recovery that `cluster recover` or `--sternpost-raise-revision` has requested, and
-/// returns whether there was one. `open` opens the node.
+/// The known revision of a recovery that only `--force-new-cluster` has requested.
+const BY_FLAG: i64 = -1;
+
+/// Executes a recovery that `cluster recover` or `--force-new-cluster` has requested, and returns
+/// whether there was one. `open` opens the node.
 pub fn if_requested(
     config: &Config,
     dir: &DataDir,
     open: impl FnOnce(&Config) -> anyhow::Result<RaftNode>,
 ) -> anyhow::Result<bool> {
     let failed = |error: &dyn std::fmt::Display| anyhow!("can't recover the cluster: {error}");
-    let requested = restart::requested_recovery(&dir.member);
-    let known = match requested.map_err(|error| failed(&error))? {
-        Some(known) => known,
-        None if !(config.force_new_cluster && config.sternpost_raise_revision) => return Ok(false),
-        None if !dir.initialized => bail!(
-            "--sternpost-raise-revision: {} has no data; correct --data-dir, or run `sternpost snapshot restore`",
-            config.data_dir.display()
-        ),
-        None => 0,
-    };
-    let node = open(&Config {
+    let requested = restart::requested_recovery(&dir.member).map_err(|error| failed(&error))?;
+    if requested.is_none() && !is_forced_break(config, dir)? {
+        return Ok(false);
+    }
+    // The flag is gone, and the start that had it ended before it had changed anything.
+    if requested == Some(BY_FLAG) && !config.force_new_cluster && has_other_voters(config, dir)? {
+        restart::end_recovery(&dir.member).map_err(|error| failed(&error))?;
+        return Ok(false);
+    }
+    let known = requested.unwrap_or(BY_FLAG);
+    // Once the node is open, the data no longer shows that it has had other voters.
+    restart::request_recovery(&dir.member, known).map_err(|error| failed(&error))?;
+    let opened = open(&Config {
         force_new_cluster: true,
         ..config.clone()
-    })?;
-    // Not before: after a failed attempt, a start without the flags would remove all other members.
-    restart::request_recovery(&dir.member, known).map_err(|error| failed(&error))?;
+    });
+    if opened.is_err() && requested.is_none() {
+        // Otherwise a start without the flag would remove all other members.
+        restart::end_recovery(&dir.member).map_err(|error| failed(&error))?;
+    }
+    let node = opened?;
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime?.block_on(apply_log_and_stop(&node));
     let view = node.reads().view();
@@ -51,14 +60,7 @@ pub fn if_requested(
     // Both keep the store open.
     drop((view, node));
     purge_log(&dir.wal, applied).map_err(|error| failed(&error))?;
-    let store = Stores::new(&dir.state).newest();
-    let options = StorageOptions {
-        open_files_max: descriptors::tables_max(),
-        ..StorageOptions::with_cache(
-            store.map_err(|error| failed(&error))?,
-            config.memory().cache as usize,
-        )
-    };
+    let options = store_options(config, dir).map_err(|error| failed(&error))?;
     let revision = unused_revision(known.max(before), Utc::now());
     Importer::raise_revision(&options, revision, lineage).map_err(|error| failed(&error))?;
     restart::end_recovery(&dir.member).map_err(|error| failed(&error))?;
@@ -70,7 +72,35 @@ pub fn if_requested(
     Ok(true)
 }
 
+/// Whether `--force-new-cluster` may leave writes behind, or the operator says so.
+fn is_forced_break(config: &Config, dir: &DataDir) -> anyhow::Result<bool> {
+    match config.sternpost_raise_revision {
+        _ if !config.force_new_cluster => Ok(false),
+        Some(true) if !dir.initialized => bail!(
+            "--sternpost-raise-revision: {} has no data; correct --data-dir, or run `sternpost snapshot restore`",
+            config.data_dir.display()
+        ),
+        Some(raises) => Ok(raises),
+        None if !dir.initialized => Ok(false),
+        None => has_other_voters(config, dir),
+    }
+}
+
+fn has_other_voters(config: &Config, dir: &DataDir) -> anyhow::Result<bool> {
+    let stored = Replay::open(Some(&store_options(config, dir)?))?.finish();
+    Ok(LogReader::open(&dir.wal)?.has_other_voters(&stored)?)
+}
+
+fn store_options(config: &Config, dir: &DataDir) -> io::Result<StorageOptions> {
+    let store = Stores::new(&dir.state).newest()?;
+    Ok(StorageOptions {
+        open_files_max: descriptors::tables_max(),
+        ..StorageOptions::with_cache(store, config.memory().cache as usize)
+    })
+}
+
 async fn apply_log_and_stop(node: &RaftNode) {
+    node.raise_term().await;
     let is_applied = || {
         let applied = node.reads().view().applied();
         applied.is_some_and(|it| it.term == node.term() && it.index + 1 == node.log_range().end)

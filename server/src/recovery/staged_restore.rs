@@ -35,8 +35,8 @@ impl StagedRestore {
             ("AWS_ENDPOINT_URL_S3", &config.sternpost_backup_s3_endpoint),
             ("AWS_REGION", &config.sternpost_backup_s3_region),
         ];
-        let sets_revision =
-            |it: &String| it.starts_with("raise-revision") || it.starts_with("bump-revision");
+        let deciding = ["raise-revision", "bump-revision", "keep-revision"];
+        let sets_revision = |it: &String| deciding.iter().any(|flag| it.starts_with(flag));
         let raise = (!options.iter().any(sets_revision)).then_some("--raise-revision");
         let child = Command::new("/proc/self/exe")
             .arg0("sternpost")

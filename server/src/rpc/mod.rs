@@ -54,6 +54,7 @@ pub use router::Router;
 pub use slow::SlowCallLog;
 pub use waiting::waiting_calls;
 
+use crate::member::Unfit;
 use crate::{
     actor::{Actor, Client, Connection},
     audit::{Audit, AuditContext},
@@ -90,8 +91,8 @@ pub trait LocalMember: Send + Sync {
     /// Whether this member is a learner, which serves only a few methods.
     fn is_learner(&self) -> bool;
     /// Whether this member sends its clients to the others.
-    fn is_shedding(&self) -> bool {
-        false
+    fn unfit(&self) -> Option<Unfit> {
+        None
     }
     /// A token that is cancelled when it begins to.
     fn shedding_begun(&self) -> Option<CancellationToken> {
@@ -208,7 +209,10 @@ impl RpcServer {
 
     /// Whether callers of this method should use another member.
     pub fn sheds(&self, path: &str) -> bool {
-        self.member.is_shedding() && policy::needs_cluster(path)
+        match self.member.unfit() {
+            Some(Unfit::Diverged) => policy::reads_data(path),
+            unfit => unfit.is_some() && policy::needs_cluster(path),
+        }
     }
 
     /// Admits or rejects a client call. Every call passes through here, and no other function

@@ -58,6 +58,22 @@ pub fn needs_cluster(path: &str) -> bool {
     path == "/etcdserverpb.Maintenance/Alarm" || !local.iter().any(|it| path.starts_with(it))
 }
 
+/// Whether the answer to this method may have keys, values or leases from the called member's store.
+pub fn reads_data(path: &str) -> bool {
+    let (service, method) = path.rsplit_once('/').unwrap_or((path, ""));
+    matches!(
+        (service, method),
+        ("/etcdserverpb.KV", "Range" | "RangeStream" | "Txn")
+            | ("/etcdserverpb.Lease", "LeaseTimeToLive" | "LeaseLeases")
+            | ("/etcdserverpb.Maintenance", "Snapshot")
+            | ("/sternpostpb.Inspect", "Browse" | "Search" | "History")
+            | (
+                "/etcdserverpb.Watch" | "/v3lockpb.Lock" | "/v3electionpb.Election",
+                _
+            )
+    )
+}
+
 /// Whether this method may use the memory reserve: keep-alives, health checks and operators' calls.
 pub fn is_vital(path: &str) -> bool {
     !needs_cluster(path)

@@ -52,6 +52,8 @@ pub struct CreateRequest {
     pub form: Form,
     /// Whether to send progress notifications periodically.
     pub progress_notify: bool,
+    /// Set if the start revision continues a lost history: the compact revision to report.
+    pub lost_until: Option<i64>,
 }
 
 /// The values that the watch metrics report.
@@ -211,6 +213,7 @@ impl Delivery {
         // `try_pass` may have moved past newer revisions since the caller read `revision`. A watch
         // that needs them has to read them from the history.
         let revision = revision.max(self.matched);
+        let lost_until = request.lost_until;
         let created = self.try_create(key, permission, request, revision);
         let mut notice = Notice {
             revision,
@@ -226,6 +229,9 @@ impl Delivery {
             }
         }
         self.notify(key, notice);
+        if let (Ok(id), Some(compact_revision)) = (created, lost_until) {
+            self.end_compacted(key, id, compact_revision);
+        }
         created.is_ok()
     }
 

@@ -29,7 +29,7 @@ use std::{
 };
 use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::etcdserverpb as pb;
-use sternpost_storage::failpoint;
+use sternpost_storage::{ReadView, failpoint};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::Code;
 
@@ -116,7 +116,7 @@ impl<R> WatchStream<R> {
                     Permission::authorize(&self.actor, &view, &create.key, &create.range_end)
                 };
                 let refusal = permission.as_ref().err().copied();
-                let request = parse(&create);
+                let request = parse(&create, &view);
                 let created = self
                     .hub
                     .with(|delivery| delivery.create(key, permission, request, revision));
@@ -269,7 +269,7 @@ impl<R> Drop for WatchStream<R> {
     }
 }
 
-fn parse(create: &pb::WatchCreateRequest) -> CreateRequest {
+fn parse(create: &pb::WatchCreateRequest, view: &ReadView) -> CreateRequest {
     let drops = |filter: FilterType| create.filters.contains(&filter.into());
     CreateRequest {
         selector: Selector::parse(&create.key, &create.range_end),
@@ -282,6 +282,7 @@ fn parse(create: &pb::WatchCreateRequest) -> CreateRequest {
             fragment: create.fragment,
         },
         progress_notify: create.progress_notify,
+        lost_until: view.after_lost_history(create.start_revision),
     }
 }
 

@@ -32,8 +32,10 @@ pub async fn run(proposer: Arc<Proposer>) {
         if member.leadership.leading_term().is_none() {
             continue;
         }
-        let current = member.node.reads().view().revision();
-        if let Some(revision) = plan.due(current, Instant::now()) {
+        let view = member.node.reads().view();
+        let due = plan.due(|count| view.revision_before(count), Instant::now());
+        drop(view);
+        if let Some(revision) = due {
             compact_by(&proposer, &mut plan, revision).await;
         }
     }
@@ -101,11 +103,12 @@ impl Plan {
         }
     }
 
-    fn due(&self, current: i64, now: Instant) -> Option<i64> {
+    /// `before` gives the revision that was current a number of revisions ago.
+    fn due(&self, before: impl FnOnce(i64) -> i64, now: Instant) -> Option<i64> {
         match self {
             Self::Periodic(periodic) => periodic.due(now),
             Self::Revision { retention, last } => {
-                let revision = current.saturating_sub(*retention);
+                let revision = before(*retention);
                 (revision > 0 && revision != *last).then_some(revision)
             }
         }
@@ -226,10 +229,10 @@ mod tests {
             last: 0,
         };
         let now = Instant::now();
-        assert_eq!(plan.due(100, now), None);
-        assert_eq!(plan.due(101, now), Some(1));
+        assert_eq!(plan.due(|kept| 100 - kept, now), None);
+        assert_eq!(plan.due(|kept| 101 - kept, now), Some(1));
         plan.done(1, now);
-        assert_eq!(plan.due(101, now), None);
-        assert_eq!(plan.due(150, now), Some(50));
+        assert_eq!(plan.due(|kept| 101 - kept, now), None);
+        assert_eq!(plan.due(|kept| 150 - kept, now), Some(50));
     }
 }

@@ -5,16 +5,19 @@
 //! copied here.
 
 use crate::{actor::Actor, error::ApiError, member::Member};
+use chrono::Utc;
+use futures_util::future::BoxFuture;
 use prost::{Message as _, encoding::encoded_len_varint};
 use serde_json::{Value, json};
 use std::sync::{
     Arc,
-    atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
 };
+use sternpost_backup::unused_revision;
 use sternpost_metrics::{AdmissionEvent, RequestKind};
-use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
+use sternpost_proto::internal::{Command, CommandHeader, DueJump, RaiseRevision, command::Verb};
 use sternpost_raft::{Prepared, ProposalGuard, ProposeError};
-use sternpost_storage::Response;
+use sternpost_storage::{Response, feature_level::JUMPS};
 use sternpost_telemetry::traces;
 use tokio::time::{Instant, timeout_at};
 
@@ -86,6 +89,7 @@ fn size_in_etcd(id: u64, verb: &Verb) -> usize {
         Verb::Auth(request) => request.encoded_len(),
         Verb::Login(request) => request.encoded_len(),
         Verb::DigestBase(request) => request.encoded_len(),
+        Verb::RaiseRevision(request) => request.encoded_len(),
     };
     // In etcd's entry, the header is protobuf field 100, so its tag takes two bytes. The header
     // contains only the request ID. The tag of the request's field has one byte.
@@ -140,6 +144,8 @@ pub struct Proposer {
     request_ids: RequestIds,
     /// The feature level that new commands carry. `cluster::feature_level` keeps it up to date.
     pub feature_level: AtomicU32,
+    /// Set once the store is known to have no due jump. Only a restore makes one due.
+    has_no_due_jump: AtomicBool,
 }
 
 impl Proposer {
@@ -148,6 +154,7 @@ impl Proposer {
         let level = member.node.reads().view().feature_level();
         Self {
             feature_level: AtomicU32::new(level),
+            has_no_due_jump: AtomicBool::new(false),
             request_ids: RequestIds::new(member.identity.member_id),
             member,
         }
@@ -189,7 +196,7 @@ impl Proposer {
         // A command that is rejected before this point doesn't count as a proposal.
         let proposed = command.map(|(kind, command)| {
             let pending = Pending::new(&self.member, kind);
-            let proposal = match self.member.leadership.has_leader() {
+            let proposal = match self.member.leadership.has_leader() && !self.must_jump(kind) {
                 true => Ok(self.member.node.propose_prepared(command, guard)),
                 // Boxed, so that this rare case doesn't enlarge the future of every request.
                 false => Err(Box::new((command, guard))),
@@ -206,6 +213,9 @@ impl Proposer {
                     let elected = Box::pin(self.member.leadership.wait_for_leader(deadline)).await;
                     // etcd returns its own deadline error here.
                     elected.map_err(|_| ApiError::ContextDeadlineExceeded)?;
+                    if self.must_jump(pending.kind) {
+                        self.make_due_jump().await?;
+                    }
                     self.member.node.propose_prepared(command.0, command.1)
                 }
             };
@@ -236,6 +246,55 @@ impl Proposer {
                 response: applied.response?,
             })
         }
+    }
+
+    /// Whether a command may create the first revision of a restored store.
+    fn must_jump(&self, kind: RequestKind) -> bool {
+        use RequestKind::{DeleteRange, LeaseRevoke, Put, Txn};
+        if self.has_no_due_jump.load(Relaxed)
+            || !matches!(kind, Put | DeleteRange | Txn | LeaseRevoke)
+        {
+            return false;
+        }
+        let view = self.member.node.reads().view();
+        let is_due = view.due_jump().is_some();
+        // A new member gets the restored store with its first snapshot.
+        self.has_no_due_jump
+            .store(!is_due && view.applied().is_some(), Relaxed);
+        is_due
+    }
+
+    /// Makes the jump of a restored store, unless another request or member has made it.
+    pub fn make_due_jump(&self) -> BoxFuture<'_, Result<(), ApiError>> {
+        let view = self.member.node.reads().view();
+        let (from, due) = (view.revision(), view.due_jump());
+        Box::pin(async move {
+            match due {
+                Some(due) => self.jump(from, due).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    /// Jumps to a revision that no client has seen, if the store has the revision `from`, or that is
+    /// 0. The cluster must have the feature level for it.
+    pub async fn jump(&self, from: i64, jump: DueJump) -> Result<(), ApiError> {
+        let before = self.member.node.reads().view().revision();
+        let (to, compacts) = (
+            unused_revision(jump.known_revision.max(before), Utc::now()),
+            jump.compacts,
+        );
+        self.feature_level.fetch_max(JUMPS, Relaxed);
+        let raise = Verb::RaiseRevision(RaiseRevision { from, to, compacts });
+        if self.propose(&Actor::System, raise).await?.changed {
+            tracing::warn!(
+                before,
+                revision = to,
+                compacts,
+                "raised the revision after a break in the history"
+            );
+        }
+        Ok(())
     }
 
     fn encode(

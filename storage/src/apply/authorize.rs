@@ -42,6 +42,7 @@ pub(super) fn admit(
         | Verb::MemberAttributes(_)
         | Verb::ClusterVersion(_)
         | Verb::DigestBase(_)
+        | Verb::RaiseRevision(_)
         | Verb::Downgrade(_) => Ok(()),
     }
 }

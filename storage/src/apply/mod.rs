@@ -14,6 +14,7 @@ mod cluster;
 mod digest_base;
 mod dropped_ranges;
 mod entry;
+mod jump;
 mod kv;
 mod lease;
 mod limits;
@@ -135,6 +136,7 @@ fn verb(txn: &mut WriteTxn<'_>, entry: &Entry, command: &Command) -> Result<Resp
         Verb::ClusterVersion(version) => Ok(cluster::version(txn, version)),
         Verb::Downgrade(request) => Ok(cluster::downgrade(txn, request)),
         Verb::Limits(change) => limits::change(txn, change),
+        Verb::RaiseRevision(raise) => Ok(jump::raise(txn, raise)?),
         Verb::Auth(change) => auth::change(txn, change, entry.mark),
         Verb::Login(request) => login::login(txn, request, entry.mark.index),
         Verb::DigestBase(base) => Ok(digest_base::begin(txn, entry.mark.index, base.etcd_term)),

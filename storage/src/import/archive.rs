@@ -1,12 +1,13 @@
 //! The steps of an import that only a restore from backups needs.
 
-use super::Importer;
+use super::{Importer, Restored};
 use crate::{
-    Fault, LeaseId, LeaseInfo,
+    Fault, LeaseId, LeaseInfo, LogMark,
     backend::{FlushPace, Reclaim},
     lineage,
     schema::meta,
 };
+use bytes::Bytes;
 use sternpost_proto::internal::{AuthStatusRecord, EntryChanges, Timeline, UserRecord};
 
 impl Importer {
@@ -64,6 +65,17 @@ impl Importer {
     /// digest even if they started from different full backups.
     pub fn reset_digest(&mut self, state: &[u8]) {
         self.writer.state.digest = crc32c::crc32c(state);
+    }
+
+    /// Like [`Self::finish`], for a temporary store that takes the later entries of the same cluster.
+    pub fn finish_for_replay(
+        mut self,
+        compactions: (i64, i64),
+        applied: LogMark,
+        membership: &Bytes,
+    ) -> Result<(), Fault> {
+        self.restored(Restored::default());
+        self.finish(compactions, applied, membership).map(drop)
     }
 
     /// Records where the data comes from.

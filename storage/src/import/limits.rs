@@ -5,7 +5,6 @@ use crate::{
     Fault, feature_level,
     limits::{self, identity, quota_prefixes, size, subject},
     mvcc::digest::{self, DigestRecord},
-    schema::meta,
 };
 use sternpost_proto::sternpostpb::LimitRule;
 
@@ -33,9 +32,7 @@ impl Importer {
         let sizes = sizes.collect::<Result<_, _>>()?;
         let row = limits::store(writer, rules, sizes);
         writer.state.digest = digest::record(writer.state.digest, DigestRecord::Limits(&row));
-        writer
-            .overlay
-            .put_meta(meta::FEATURE_LEVEL, &level.to_be_bytes());
+        self.require_level(level);
         Ok(())
     }
 }

@@ -1,18 +1,8 @@
 //! Raises the revision of a complete store, for the recovery from a lost quorum.
 
 use super::Importer;
-use crate::{
-    backend::Read,
-    error::Fault,
-    ids::Revision,
-    mvcc::compaction,
-    options::StorageOptions,
-    schema::{
-        Family,
-        rows::{LogChange, decode_log, decode_log_key, log_key},
-    },
-};
-use sternpost_proto::internal::Timeline;
+use crate::{error::Fault, ids::Revision, jumps, mvcc::compaction, options::StorageOptions};
+use sternpost_proto::internal::{RevisionJumps, Timeline};
 
 impl Importer {
     /// Raises the revision of a stopped member's store to `revision`, compacts up to it, and stores
@@ -29,28 +19,14 @@ impl Importer {
     pub(super) fn raise(mut self, revision: i64, lineage: Vec<Timeline>) -> Result<(), Fault> {
         let state = self.writer.state;
         self.last = Some(Revision::new(state.revision, 0));
-        self.bumped = newest_bump(&*self.writer.backend, state.compact_revision)?;
+        self.bumped = jumps::last_row(&self.writer)?;
         self.writer.state.revision = self.bump(revision.saturating_sub(state.revision))?;
         compaction::compact(&mut self.writer.state, revision);
+        // A store without the list may be below the feature level that allows one.
+        if *self.writer.cluster.jumps != RevisionJumps::default() {
+            jumps::store(&mut self.writer, std::mem::take(&mut self.jumps), None);
+        }
         self.lineage(lineage);
         self.flush()
     }
-}
-
-/// The row of the last bump, which the next one makes obsolete. Each bump is marked as compacted,
-/// so the search ends at the compact revision.
-fn newest_bump(read: &dyn Read, compact_revision: i64) -> Result<Option<Revision>, Fault> {
-    let start = log_key(Revision::new(0, 0));
-    let (mut rows, mut newest) = (read.scan(Family::Log, &start, None)?, None);
-    while let Some((key, row)) = rows.item() {
-        let revision = decode_log_key(key)?;
-        if revision.main > compact_revision {
-            break;
-        }
-        if decode_log(revision, row)?.change == LogChange::Bump {
-            newest = Some(revision);
-        }
-        rows.advance()?;
-    }
-    Ok(newest)
 }

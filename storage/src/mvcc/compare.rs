@@ -93,7 +93,7 @@ pub(crate) fn check_range(source: &Source<'_>, range: &pb::RangeRequest) -> Resu
     match range.revision {
         0 => Ok(()),
         revision if revision > source.revision => Err(Rejection::FutureRevision),
-        revision if revision < source.compact_revision => Err(Rejection::Compacted),
+        revision if source.is_compacted(revision) => Err(Rejection::Compacted),
         _ => Ok(()),
     }
 }

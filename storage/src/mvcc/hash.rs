@@ -194,11 +194,11 @@ impl Hasher {
                 .filter(|previous| previous.main <= compact_revision),
         );
         self.live_change += match row.change {
-            // The row that `--bump-revision` adds counts as a version of the empty key. That row is
-            // always at or before C, so it doesn't change the count here.
             LogChange::Delete => -1,
             LogChange::Put { version: 1, .. } => 1,
-            LogChange::Put { .. } | LogChange::Bump => 0,
+            // The first jump of the revision creates an empty key.
+            LogChange::Bump => i64::from(row.previous.is_none()),
+            LogChange::Put { .. } => 0,
         };
     }
 

@@ -10,8 +10,10 @@ use super::{
 use crate::{
     backend::Read,
     error::{Fault, Rejection},
+    jumps,
     span::KeySpan,
 };
+use sternpost_proto::internal::RevisionJump;
 
 /// The state that a request is answered from.
 #[derive(Clone, Copy)]
@@ -20,6 +22,8 @@ pub(crate) struct Source<'a> {
     /// The current revision.
     pub revision: i64,
     pub compact_revision: i64,
+    /// The revisions that these jumps have skipped count as compacted.
+    pub jumps: &'a [RevisionJump],
     /// The count table, which has the number of live keys in each block (a range of consecutive
     /// keys). If `None`, keys are counted one by one.
     pub counts: Option<&'a CountTable>,
@@ -38,10 +42,14 @@ impl Source<'_> {
         if revision > self.revision {
             return Err(Rejection::FutureRevision);
         }
-        if revision < self.compact_revision {
+        if self.is_compacted(revision) {
             return Err(Rejection::Compacted);
         }
         Ok(revision)
+    }
+
+    pub(crate) fn is_compacted(&self, revision: i64) -> bool {
+        revision < self.compact_revision || jumps::is_skipped(self.jumps, revision)
     }
 
     /// Passes the keys of a span, as they were at `revision`, to `visit`, in order.

@@ -142,6 +142,12 @@ impl<'w> WriteTxn<'w> {
         self.begin
     }
 
+    /// Continues at a later revision. The entry must not have changed a key.
+    pub(crate) fn skip_to(&mut self, revision: i64) {
+        assert!(self.event_count == 0 && revision > self.begin);
+        self.begin = revision;
+    }
+
     /// The writer, for changing state other than keys.
     pub(crate) fn writer(&mut self) -> &mut Writer {
         self.writer
@@ -176,6 +182,7 @@ impl<'w> WriteTxn<'w> {
             read: pending,
             revision: self.revision(),
             compact_revision: self.writer.state.compact_revision,
+            jumps: &self.writer.cluster.jumps.made,
             counts: Some(self.counts()),
             page_counts: None,
         }

@@ -153,6 +153,7 @@ impl Writer {
             read: &*self.backend,
             revision: self.state.revision,
             compact_revision: self.state.compact_revision,
+            jumps: &self.cluster.jumps.made,
             counts: None,
             page_counts: None,
         }

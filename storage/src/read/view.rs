@@ -89,6 +89,7 @@ impl ReadView {
             read: &*self.snapshot,
             revision: self.state.revision,
             compact_revision: self.state.compact_revision,
+            jumps: &self.cluster.jumps.made,
             counts: Some(&self.counts),
             page_counts: Some(&self.page_counts),
         }
@@ -432,6 +433,21 @@ impl ReadView {
     /// Active alarms, sorted by member and type.
     pub fn alarms(&self) -> &[pb::AlarmMember] {
         &self.cluster.alarms
+    }
+
+    /// Whether the CORRUPT alarm names this member, but not all voters. If it names all, none is known
+    /// to be right.
+    pub fn is_diverged(&self, member: u64) -> bool {
+        let corrupt = self
+            .alarms()
+            .iter()
+            .filter(|it| it.alarm() == pb::AlarmType::Corrupt);
+        let is_named = |id| corrupt.clone().any(|it| it.member_id == id);
+        let mut voters = self
+            .members()
+            .iter()
+            .filter(|it| !it.1.is_learner && !it.1.is_joining);
+        is_named(member) && !voters.all(|(id, _)| is_named(id.0))
     }
 
     /// The last compact revision whose obsolete rows have all been deleted; -1 if there is none.

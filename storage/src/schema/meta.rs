@@ -34,6 +34,8 @@ pub(crate) const LIFTED_ALARM: &[u8] = b"O";
 pub(crate) const LINEAGE: &[u8] = b"T";
 /// `internal::History`, without logged terms. Not part of the state digest.
 pub(crate) const TERMS: &[u8] = b"H";
+/// `internal::RevisionJumps`. Exists only from feature level 4 on. Not part of the state digest.
+pub(crate) const JUMPS: &[u8] = b"J";
 /// `sternpostpb::LimitRules`. Exists only while there are rules.
 pub(crate) const LIMITS: &[u8] = b"Q";
 
@@ -70,6 +72,7 @@ pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
         ETCD_MEMBERS,
         LINEAGE,
         TERMS,
+        JUMPS,
     ]
     .contains(&key)
 }

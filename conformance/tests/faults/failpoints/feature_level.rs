@@ -25,7 +25,7 @@ fn wait_for_level(cluster: &Cluster, nth: usize, level: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_rises_only_when_every_member_supports_it() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
-    (0..3).for_each(|nth| wait_for_level(&cluster, nth, 3));
+    (0..3).for_each(|nth| wait_for_level(&cluster, nth, 4));
     upgrade(&mut cluster, 0);
     upgrade(&mut cluster, 1);
     let waits = |cluster: &Cluster, why: &str| {
@@ -42,7 +42,7 @@ async fn the_level_rises_only_when_every_member_supports_it() {
     cluster.wait_equal().await;
 
     upgrade(&mut cluster, 2);
-    (0..3).for_each(|nth| wait_for_level(&cluster, nth, 4));
+    (0..3).for_each(|nth| wait_for_level(&cluster, nth, 5));
     cluster.wait_equal().await;
 
     cluster.stop(2);
@@ -50,7 +50,7 @@ async fn the_level_rises_only_when_every_member_supports_it() {
     cluster.spawn(2);
     let (status, line) = cluster.wait_end(2);
     assert_eq!(status.code(), Some(1), "{line}");
-    assert!(line.contains("the cluster has feature level 4"), "{line}");
+    assert!(line.contains("the cluster has feature level 5"), "{line}");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! A member runs only on data that belongs together, belongs to its peers' cluster, and still exists.
 
 use super::steps::{get, put, wait_logged};
-use std::fs;
+use std::{fs, time::Duration};
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan, START_LIMIT};
-use sternpost_conformance::{binaries, command, process::Process, target::Kind, wait};
+use sternpost_conformance::{binaries, command, process::Process, size, target::Kind, wait};
 
 /// Replaces the data directory of a stopped member by a restore of it, without `--wal-dir`.
 fn restore(cluster: &Cluster, nth: usize, flags: &[&str]) {
@@ -71,14 +71,21 @@ async fn empty_members_found_no_cluster_beside_a_restored_one_but_can_join_it() 
 async fn a_copy_exits_when_its_original_starts_but_a_member_finds_itself() {
     // Only a first start needs `--initial-advertise-peer-urls`, but a clone has it too.
     for advertises in [false, true] {
-        start_copy_then_original(advertises);
+        start_copy_then_original(advertises, false).await;
     }
 }
 
-fn start_copy_then_original(advertises: bool) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_original_exits_if_its_copy_has_the_longer_log() {
+    start_copy_then_original(true, true).await;
+}
+
+async fn start_copy_then_original(advertises: bool, is_copy_longer: bool) {
     let addresses = Addresses::loopback();
     let plan = Plan::new(Kind::Sternpost, 3).on(&addresses).without_fsync();
     let mut cluster = plan.start();
+    let older = cluster.copy_data(0);
+    put(&cluster, 0, "key", b"value").await;
     cluster.kill_all();
     let (dir, elsewhere) = (cluster.member(0).dir().to_owned(), addresses.host(3));
     let listed = cluster.member(0).peer_url();
@@ -99,19 +106,61 @@ fn start_copy_then_original(advertises: bool) {
     };
     let [data, copy] = ["data", "copy"].map(|name| dir.join(name).display().to_string());
     assert_eq!(command::run("cp".as_ref(), &["-a", &data, &copy]).code, 0);
+    if is_copy_longer {
+        cluster.restore_data(&older);
+    }
 
     let copy = start("copy", &format!("http://{elsewhere}:2380"), &elsewhere);
     let original = start("data", &listed, &addresses.host(0));
-    wait::until("the copy exits", START_LIMIT, || {
-        copy.has_ended().then_some(())
+    let (exits, stays) = if is_copy_longer {
+        (original, copy)
+    } else {
+        (copy, original)
+    };
+    wait::until("one of the two exits", START_LIMIT, || {
+        (exits.has_ended() || stays.has_ended()).then_some(())
     });
-    assert!(
-        copy.tail().contains("another process runs as member"),
-        "{}",
-        copy.tail()
-    );
+    let tail = exits.tail();
+    assert!(tail.contains("another process runs as member"), "{tail}");
     cluster.spawn(1);
-    assert!(original.wait_ready(START_LIMIT), "{}", original.tail());
+    assert!(stays.wait_ready(START_LIMIT), "{}", stays.tail());
+}
+
+/// The clone has the member's flags and another address, and has served for a while.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_original_and_its_clone_find_each_other_within_seconds() {
+    let addresses = Addresses::loopback();
+    let plan = Plan::new(Kind::Sternpost, 3).on(&addresses).without_fsync();
+    let mut cluster = plan.start();
+    cluster.make_leader(0).await;
+    put(&cluster, 2, "key", b"value").await;
+    cluster.stop(2);
+    let (member, host) = (cluster.member(2), addresses.host(3));
+    let [data, copy] = ["data", "copy"].map(|it| member.dir().join(it).display().to_string());
+    assert_eq!(command::run("cp".as_ref(), &["-a", &data, &copy]).code, 0);
+    let mut flags = member.restore_flags();
+    flags.extend([
+        format!("--data-dir={copy}"),
+        format!("--listen-peer-urls=http://{host}:2380"),
+        format!("--listen-client-urls=http://{host}:2379"),
+        format!("--advertise-client-urls={}", member.client_url()),
+    ]);
+    let log = member.dir().join("copy.log");
+    let clone = Process::start(&binaries::sternpost(), &flags, &[], &log);
+    assert!(clone.wait_ready(START_LIMIT), "{}", clone.tail());
+    // The clone must not look for its original less often as it gets older.
+    tokio::time::sleep(Duration::from_secs(size(3, 35))).await;
+    cluster.spawn(2);
+    let original = cluster.member(2);
+    wait::until("one of the two exits", Duration::from_secs(10), || {
+        (clone.has_ended() || original.has_ended()).then_some(())
+    });
+    // The remaining one completes the quorum.
+    cluster.kill(1);
+    put(&cluster, 0, "acknowledged", b"yes").await;
+    cluster.kill(0);
+    cluster.spawn(1);
+    assert_eq!(get(&cluster, 1, "acknowledged").await.unwrap(), b"yes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -102,7 +102,13 @@ async fn hosts_agree_even_if_they_use_different_backups() {
     target.stop();
     let verify = ["backup", "verify", "--url", &url];
     assert_eq!(tool.done(&verify).lines().count(), 2);
-    let expected = put(&tool.restore(&url, &[]).target, vec![]).await;
+    let restore = async || {
+        let restored = tool.restore(&url, &[]);
+        let state = state(&restored.target, 0).await;
+        let header = put(&restored.target, vec![]).await;
+        (state, header.cluster_id, header.member_id)
+    };
+    let expected = restore().await;
 
     let newest = Path::new(&url).join(&tool.names(&url)[1]);
     let files = fs::read_dir(newest.parent().expect("a folder")).expect("it exists");
@@ -121,7 +127,7 @@ async fn hosts_agree_even_if_they_use_different_backups() {
         );
         if *file == newest {
             tool.fails(&["backup", "prune", "--url", &url, "--keep=1"]);
-            assert_eq!(put(&tool.restore(&url, &[]).target, vec![]).await, expected);
+            assert_eq!(restore().await, expected);
         }
         fs::write(file, intact).expect("it is ours");
     }

@@ -43,21 +43,10 @@ impl Cache {
     }
 
     /// Applies events until the watch ends. Returns the last revision, unless that was compacted.
-    async fn watch(&self, mut client: Client, mut seen: i64) -> Option<i64> {
-        let create = pb::WatchCreateRequest {
-            key: "\0".into(),
-            range_end: "\0".into(),
-            start_revision: seen + 1,
-            ..Default::default()
-        };
-        let request = pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
-        let requests = stream::iter([request]).chain(stream::pending());
-        let Ok(Ok(responses)) = timeout(REQUEST_LIMIT, client.watch.watch(requests)).await else {
+    async fn watch(&self, client: Client, mut seen: i64) -> Option<i64> {
+        let Ok(Ok(mut responses)) = timeout(REQUEST_LIMIT, watch(client, seen + 1)).await else {
             return Some(seen);
         };
-        let mut responses = responses.into_inner();
         while let Ok(Some(response)) = responses.message().await {
             if response.canceled {
                 return (response.compact_revision == 0).then_some(seen);
@@ -74,6 +63,42 @@ impl Cache {
         }
         Some(seen)
     }
+}
+
+/// The highest term that a client has seen of each cluster. Patroni refuses lower ones.
+#[derive(Default)]
+pub struct Terms(BTreeMap<u64, u64>);
+
+impl Terms {
+    pub fn has_seen_above(&self, header: &pb::ResponseHeader) -> bool {
+        self.0.get(&header.cluster_id) > Some(&header.raft_term)
+    }
+
+    pub fn see(&mut self, header: &pb::ResponseHeader) {
+        assert!(
+            !self.has_seen_above(header),
+            "{header:?} follows {:?}",
+            self.0
+        );
+        self.0.insert(header.cluster_id, header.raft_term);
+    }
+}
+
+pub type Responses = tonic::Streaming<pb::WatchResponse>;
+
+/// Watches all keys.
+pub async fn watch(mut client: Client, start_revision: i64) -> tonic::Result<Responses> {
+    let create = pb::WatchCreateRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        start_revision,
+        ..Default::default()
+    };
+    let request = pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
+    let requests = stream::iter([request]).chain(stream::pending());
+    Ok(client.watch.watch(requests).await?.into_inner())
 }
 
 /// Reads all keys, and their revision.

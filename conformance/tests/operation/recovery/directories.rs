@@ -107,26 +107,6 @@ fn the_files_of_two_clusters_are_kept_apart() {
 }
 
 #[test]
-fn check_says_when_a_compaction_may_hide_a_fork() {
-    let mut site = Site::new(1);
-    site.start_all();
-    site.write(0);
-    site.hosts.copy_volume(0, &site.hosts.path("copy"));
-    site.write(0);
-    let (revision, endpoint) = (site.revision, site.hosts.endpoint(0));
-    let compacted = site.shell(&format!(
-        "etcdctl compact {revision} --endpoints {endpoint} --dial-timeout 60s --command-timeout 60s"
-    ));
-    assert_eq!(compacted.code, 0, "{compacted:?}");
-    site.hosts.stop(0);
-    says(
-        &site,
-        "sternpost check copy volume0",
-        "has compacted the revisions of copy",
-    );
-}
-
-#[test]
 fn check_sees_a_fork_although_the_older_copy_has_compacted_it() {
     let mut site = Site::new(1);
     site.start_all();
@@ -237,14 +217,16 @@ fn a_log_continues_nothing_that_has_forked_from_it() {
     site.hosts.stop(0);
     site.run("cp -a volume0 store && rm -r store/member/wal");
     let restored = format!("restored revision {}", site.revision);
-    for base in ["volume0", "store"] {
-        let line = format!("sternpost snapshot restore {base} newer --data-dir {base}.new");
-        let printed = says(&site, &line, &restored);
-        assert!(printed.contains("keep a copy of"), "{printed}");
+    for base in ["volume0", "store", "fork.db"] {
+        let line = format!("sternpost snapshot restore {base} --data-dir {base}.new");
+        let refused = site.run(&format!("! {line} newer")).errors;
+        assert!(refused.contains("newer"), "{refused}");
+        let printed = site.run(&line).errors;
+        assert!(
+            base == "fork.db" || printed.contains(&restored),
+            "{printed}"
+        );
     }
-    let both = "! sternpost snapshot restore fork.db newer --data-dir refused";
-    let printed = site.run(both).errors;
-    assert!(printed.contains("doesn't continue fork.db"), "{printed}");
 }
 
 #[test]

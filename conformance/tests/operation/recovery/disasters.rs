@@ -2,6 +2,7 @@
 //!
 //! After a recovery, the keys must be a prefix of the acknowledged writes that is at least as long
 //! as the longest intact copy. Any other set of keys has lost a write, or has merged two histories.
+//! A client watches throughout. Its cache must equal the store, and it must see no term fall.
 
 use super::{
     hosts::{copy_dir, poll},
@@ -13,12 +14,10 @@ use rand::{
     rngs::StdRng,
     seq::{IndexedRandom as _, SliceRandom as _},
 };
-use std::{fs, os::unix::fs::FileExt as _, path::Path, time::Duration};
+use std::{fs, os::unix::fs::FileExt as _, path::Path};
 use sternpost_conformance::disk::wal::records;
 
 const ROUNDS: usize = 2;
-/// How long a client waits for a leader that has no quorum.
-const PATIENCE: Duration = Duration::from_millis(50);
 
 /// A member's directory, or a copy of it.
 #[derive(Clone, Debug)]
@@ -64,6 +63,7 @@ pub fn live(seed: u64) {
             .map(|url| format!("--sternpost-backup-url={url}")),
     );
     site.start_all();
+    site.start_watcher();
     for number in 0..ROUNDS {
         let round = Round {
             name: format!("seed{seed}.{number}"),
@@ -87,6 +87,13 @@ impl Round<'_> {
                 .all(|nth| self.site.hosts.is_ready(*nth))
         });
         self.write();
+        // Otherwise nothing remembers the later writes, or the reverted member is replaced.
+        let is_noticed = backups.is_some() || self.running.len() > 1 && !self.site.joins;
+        if self.random.random_ratio(1, 3) && is_noticed {
+            self.log("roll back");
+            self.site.roll_back(backups.is_some());
+            self.write();
+        }
         let snapshots: Vec<Disk> = self
             .site
             .members
@@ -94,6 +101,13 @@ impl Round<'_> {
             .map(|nth| self.snapshot(nth))
             .collect();
         let copy = self.random.random_ratio(1, 2).then(|| self.copy_in_use());
+        if self.random.random_ratio(1, 3) {
+            self.log("save a snapshot during an alarm");
+            let mut file = self.disk("alarmed", 0);
+            file.held = self.site.written.len();
+            self.site.save_during_alarm(&file.path);
+            self.disks.push(file);
+        }
         self.weaken();
         self.write();
         let mut archived = 0;
@@ -131,6 +145,7 @@ impl Round<'_> {
             self.site.assert_keys(nth);
             self.held[nth] = self.site.written.len();
         }
+        self.site.wait_cached(self.running[0]);
     }
 
     fn disk(&self, kind: &str, host: usize) -> Disk {
@@ -199,18 +214,8 @@ impl Round<'_> {
             return self.site.hosts.kill(behind);
         }
         self.log("depose the leader");
-        self.running
-            .iter()
-            .for_each(|nth| self.site.hosts.kill(*nth));
-        for number in 0..9 {
-            let key = Bytes::from(format!("unacknowledged {} {number}", self.name));
-            assert_eq!(self.site.try_put(behind, &key, "", PATIENCE), None);
-        }
+        self.site.depose(behind, &self.name);
         self.deposed_at = Some(self.site.written.len());
-        self.site.hosts.kill(behind);
-        self.running
-            .iter()
-            .for_each(|nth| self.site.start(*nth, "new"));
     }
 
     /// Ends all processes, and takes their disks out. The last host may have a battery. On the
@@ -310,13 +315,28 @@ impl Round<'_> {
         if is_behind || self.deposed_at.is_some() || is_one_of_several {
             printed = self.site.shell(&format!("{line} --restore")).errors;
         }
-        self.log(if printed.contains("snapshot restore") {
-            "restore"
-        } else {
-            "restart"
-        });
-        self.site.follow(&printed);
+        let is_restore = printed.contains("snapshot restore");
+        self.log(if is_restore { "restore" } else { "restart" });
+        let acknowledged = self.site.written.clone();
+        let kept = self.follow(&printed, archived);
+        if self.random.random_ratio(1, 3) && is_restore {
+            self.log("give that up, and restore again");
+            self.running
+                .iter()
+                .for_each(|nth| self.site.hosts.wipe(*nth));
+            self.site.run("rm -r restored-*");
+            self.site.written = acknowledged;
+            assert_eq!(self.follow(&printed, archived), kept);
+        }
+        if let Some(disk) = self.mislaid.take().filter(|it| it.held > kept) {
+            self.find_again(&disk);
+        }
+    }
 
+    /// Follows the printed steps, and returns the number of acknowledged writes that are back.
+    fn follow(&mut self, printed: &str, archived: usize) -> usize {
+        self.site.follow(printed);
+        self.site.wait_cached(0);
         let mut keys = self.site.read(0);
         let kept = self
             .site
@@ -344,9 +364,7 @@ impl Round<'_> {
         self.site.written.extend(keys);
         self.running = self.site.members.clone().collect();
         self.write();
-        if let Some(disk) = self.mislaid.take().filter(|it| it.held > kept) {
-            self.find_again(&disk);
-        }
+        kept
     }
 
     /// A disk turns up with writes that the recovery has given up. `check` must report them, and the
@@ -366,7 +384,7 @@ impl Round<'_> {
         self.running.retain(|nth| *nth != old.host);
         if self.running.is_empty() {
             self.site.follow(&checked.errors);
-            return;
+            return self.site.wait_cached(0);
         }
         self.site.hosts.put_volume(old.host, &old.path);
         let earlier = self.site.hosts.log(old.host).len();

@@ -1,6 +1,7 @@
 //! Hosts that run Sternpost with `--sternpost-join`, their volumes, and their backup location.
 
-use std::{collections::BTreeMap, fs, ops::Range, path::Path, time::Duration};
+use std::path::{Path, PathBuf};
+use std::{collections::BTreeMap, fs, ops::Range, time::Duration};
 use sternpost_conformance::backup_tool::BackupTool;
 use sternpost_conformance::{binaries, cluster::Addresses, command, http, metrics};
 use sternpost_conformance::{process::Process, wait};
@@ -14,6 +15,8 @@ pub const MEMBERS: Range<usize> = 0..3;
 const ARCHIVED: &str = "sternpost_backup_archived_revision";
 
 pub struct Hosts {
+    /// The build of Sternpost that [`Self::launch`] starts.
+    pub program: PathBuf,
     processes: BTreeMap<usize, Process>,
     addresses: Addresses,
     dir: TempDir,
@@ -22,6 +25,7 @@ pub struct Hosts {
 impl Hosts {
     pub fn new() -> Self {
         Self {
+            program: binaries::sternpost(),
             processes: BTreeMap::new(),
             addresses: Addresses::loopback(),
             dir: TempDir::new().expect("the temporary directory is writable"),
@@ -80,7 +84,7 @@ impl Hosts {
             "--heartbeat-interval=400".to_owned(),
             "--election-timeout=2000".to_owned(),
         ];
-        self.launch_program(nth, &binaries::sternpost(), &[&usual, flags].concat());
+        self.launch_program(nth, &self.program.clone(), &[&usual, flags].concat());
     }
 
     /// Starts Sternpost or etcd with the name, the volume and the addresses of a host.

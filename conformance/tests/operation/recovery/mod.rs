@@ -2,12 +2,15 @@
 //! recoveries. After each step it must have the expected keys, and so must the cache of a client
 //! that has watched throughout. A second series of seeds draws the `disasters`, after which an
 //! `operator` does only what `sternpost check` prints. A third draws the `remains` of a cluster, and
-//! passes them all to one restore.
+//! passes them all to one restore. The table of `forks` tests each command that compares copies.
 
+mod breaks;
 mod cache;
 mod directories;
 mod disasters;
+mod forks;
 mod hosts;
+mod jump;
 mod operator;
 mod page;
 mod remains;

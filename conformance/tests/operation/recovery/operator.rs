@@ -34,6 +34,14 @@ impl Site {
         ));
     }
 
+    /// Runs a command line that must succeed, and whose clients use the first member.
+    pub fn script(&self, line: &str) -> ToolOutput {
+        let endpoint = self.hosts.endpoint(0);
+        self.run(&format!(
+            "export ETCDCTL_ENDPOINTS={endpoint} ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s && {line}"
+        ))
+    }
+
     /// Follows printed steps, and returns the hosts that it has started. Of several histories, it
     /// takes the first.
     pub fn follow(&mut self, printed: &str) -> Vec<usize> {

@@ -35,14 +35,8 @@ fn the_page_recovers_from_the_loss_of_all_data() {
     let listed = site.run(&list);
     assert!(listed.errors.contains("restorable"), "{listed:?}");
 
-    let first = command(&site, "All data is lost", "sternpost snapshot restore");
-    let printed = site.run(&first).errors;
-    let flag = |name: &str| {
-        let mut words = printed.split_whitespace().skip_while(|it| *it != name);
-        format!("{name} {}", words.nth(1).expect(&printed))
-    };
-    let (point, bump) = (flag("--at-point"), flag("--bump-revision"));
-    let same_state = format!("{point} {bump} --mark-compacted");
+    let first = command_in(&site, "snapshots", "Restore", "sternpost snapshot restore");
+    let first = first.replace("backup.db", "backups");
     let own = |nth: usize| {
         [
             format!("--name m{nth}"),
@@ -50,10 +44,9 @@ fn the_page_recovers_from_the_loss_of_all_data() {
             format!("-peer-urls {}", site.hosts.peer_urls(nth..nth + 1)),
         ]
     };
-    for nth in 1..3 {
-        let line = first.replace("--raise-revision", &same_state);
+    for nth in 0..3 {
         let changes = own(0).into_iter().zip(own(nth));
-        let line = changes.fold(line, |line, (from, to)| line.replace(&from, &to));
+        let line = changes.fold(first.clone(), |line, (from, to)| line.replace(&from, &to));
         site.run(&line);
     }
     site.start_all();
@@ -82,9 +75,13 @@ fn assert_is_recovered(site: &mut Site) {
     site.members.clone().for_each(|nth| site.assert_keys(nth));
 }
 
-/// The first command after a heading that begins with `start`, in a block or in the text.
 fn command(site: &Site, heading: &str, start: &str) -> String {
-    let page = binaries::root().join("docs/operating/cluster-down.md");
+    command_in(site, "cluster-down", heading, start)
+}
+
+/// The first command after a heading that begins with `start`, in a block or in the text.
+fn command_in(site: &Site, page: &str, heading: &str, start: &str) -> String {
+    let page = binaries::root().join(format!("docs/operating/{page}.md"));
     let page = fs::read_to_string(page).expect("the page exists");
     let (_, section) = page.split_once(&format!("# {heading}")).expect(heading);
     let mut code = section

@@ -290,6 +290,28 @@ impl Round<'_> {
             .expect("logs end")
     }
 
+    /// Runs a restore. If it stops, the operator gives up a log that continues nothing. Only etcd's data
+    /// may leave a choice, and the operator then takes the highest revision.
+    fn restore(&self, line: &str) -> String {
+        let output = self.site.shell(line);
+        if output.code == 0 {
+            return output.errors;
+        }
+        self.log(&output.errors);
+        let is_choice = output.errors.contains("several histories");
+        assert!(!is_choice || !self.site.etcd.is_empty(), "{output:?}");
+        let revision = |line: &str| {
+            let (_, rest) = line.split_once("at revision ")?;
+            rest.split(',').next()?.parse::<i64>().ok()
+        };
+        let lines = Vec::from_iter(output.errors.lines());
+        let commands = lines
+            .windows(2)
+            .filter(|it| it[1].starts_with("  sternpost"));
+        let chosen = commands.max_by_key(|it| revision(it[0]));
+        self.site.run(chosen.expect(&output.errors)[1]).errors
+    }
+
     /// Restores into the volume of a remaining host, as if that were a mount point.
     fn recover(self) -> Vec<usize> {
         let mut hosts = Vec::from_iter(self.disks.keys().copied());
@@ -310,10 +332,10 @@ impl Round<'_> {
         }
         words.extend(has_log_dirs.then(|| format!("--wal-dir volume{target}/log")));
         let line = format!(
-            "sternpost snapshot restore {} --raise-revision --name m{target} --data-dir volume{target}",
+            "sternpost snapshot restore {} --name m{target} --data-dir volume{target}",
             words.join(" ")
         );
-        let printed = self.site.run(&line).errors;
+        let printed = self.restore(&line);
         self.log(&format!("{line}\n{printed}"));
         self.site.etcd.clear();
         let voters = self.site.follow(&printed);

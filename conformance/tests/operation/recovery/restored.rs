@@ -71,3 +71,30 @@ fn a_second_restore_refuses_the_writes_in_the_log_of_the_first() {
     site.written.pop();
     serve(&mut site);
 }
+
+#[test]
+fn a_log_continues_a_snapshot_from_during_an_alarm_without_the_refused_put() {
+    let mut site = restored_site();
+    site.start_all();
+    site.write(0);
+    site.save_during_alarm("alarmed.db");
+    (0..2).for_each(|_| site.write(0));
+    site.hosts.kill(0);
+    site.run("mv volume0 old && rm -r old/member/state");
+    site.run("sternpost snapshot restore old alarmed.db --name m0 --data-dir volume0");
+    site.start_all();
+    site.assert_keys(0);
+    site.write(0);
+}
+
+#[test]
+fn the_log_of_a_restored_member_is_not_left_out_in_favour_of_its_snapshot() {
+    let mut site = restored_site();
+    site.start_all();
+    (0..2).for_each(|_| site.write(0));
+    site.hosts.kill(0);
+    site.run("mv volume0 its-log && rm -r its-log/member/state");
+    let refused = site.run(&format!("! {RESTORE} its-log")).errors;
+    assert!(refused.contains("its-log"), "{refused}");
+    site.run("test ! -e volume0/member");
+}

@@ -1,12 +1,11 @@
 //! A cluster of one or three members, and the writes that it has acknowledged.
 
-use super::cache::{self, REQUEST_LIMIT};
+use super::cache::{self, Cache, REQUEST_LIMIT, Terms};
 use super::hosts::{Hosts, LIMIT};
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    time::Duration,
 };
 use sternpost_conformance::{binaries, client::Client, tls::credentials::Credentials, wait};
 use sternpost_proto::etcdserverpb as pb;
@@ -29,7 +28,9 @@ pub struct Site {
     pub written: Vec<Bytes>,
     /// The highest revision that a write has returned.
     pub revision: i64,
-    runtime: Runtime,
+    /// A client that goes on through all breaks, once [`Self::start_watcher`] has started it.
+    pub watcher: Option<(Cache, Terms)>,
+    pub runtime: Runtime,
 }
 
 impl Site {
@@ -57,6 +58,7 @@ impl Site {
             flags: flags.map(str::to_owned).into(),
             written: Vec::new(),
             revision: 0,
+            watcher: None,
             runtime: runtime.expect("a runtime starts"),
         }
     }
@@ -102,9 +104,11 @@ impl Site {
 
     pub fn write_value(&mut self, nth: usize, value: &str) {
         let key = Bytes::from(format!("key after {};", self.revision));
-        let revision = wait::until("a put succeeds", LIMIT, || {
-            self.try_put(nth, &key, value, REQUEST_LIMIT)
-        });
+        let header = wait::until("a put succeeds", LIMIT, || self.try_put(nth, &key, value));
+        if let Some((_, terms)) = &mut self.watcher {
+            terms.see(&header);
+        }
+        let revision = header.revision;
         assert!(
             revision > self.revision,
             "revision {revision} follows {}",
@@ -114,23 +118,15 @@ impl Site {
         self.written.push(key);
     }
 
-    /// Returns the revision of the put, if it is acknowledged in time.
-    pub fn try_put(&self, nth: usize, key: &Bytes, value: &str, limit: Duration) -> Option<i64> {
+    /// Returns the header of the put, if it is acknowledged in time.
+    pub fn try_put(&self, nth: usize, key: &Bytes, value: &str) -> Option<pb::ResponseHeader> {
         let request = pb::PutRequest {
             key: key.clone(),
             value: value.to_owned().into(),
             ..Default::default()
         };
-        let put = async { timeout(limit, self.client(nth).kv.put(request)).await };
-        Some(
-            self.runtime
-                .block_on(put)
-                .ok()?
-                .ok()?
-                .into_inner()
-                .header?
-                .revision,
-        )
+        let put = async { timeout(REQUEST_LIMIT, self.client(nth).kv.put(request)).await };
+        self.runtime.block_on(put).ok()?.ok()?.into_inner().header
     }
 
     /// A linearizable read, after which the member's log has all writes.
@@ -141,15 +137,54 @@ impl Site {
 
     /// Waits until a member, which may be a learner, has applied the last write.
     pub fn wait_applied(&self, nth: usize) {
-        let has_applied = async || {
-            let mut client = self.client(nth);
-            let status = client.maintenance.status(pb::StatusRequest::default());
-            let status = timeout(REQUEST_LIMIT, status).await.ok()?.ok()?;
-            (status.into_inner().header?.revision >= self.revision).then_some(())
-        };
         wait::until("a member has the last write", LIMIT, || {
-            self.runtime.block_on(has_applied())
+            (self.status(nth)?.header?.revision >= self.revision).then_some(())
         });
+    }
+
+    pub fn status(&self, nth: usize) -> Option<pb::StatusResponse> {
+        let status = self.runtime.block_on(async {
+            let request = pb::StatusRequest::default();
+            timeout(REQUEST_LIMIT, self.client(nth).maintenance.status(request)).await
+        });
+        Some(status.ok()?.ok()?.into_inner())
+    }
+
+    pub fn start_watcher(&mut self) {
+        let endpoints = self.members.clone().map(|nth| self.hosts.endpoint(nth));
+        let cache = Cache::default();
+        self.runtime.spawn(cache.clone().run(endpoints.collect()));
+        self.watcher = Some((cache, Terms::default()));
+    }
+
+    /// Waits until the watcher has the keys and values of a member.
+    pub fn wait_cached(&self, nth: usize) {
+        let (cache, _) = self.watcher.as_ref().expect("it was started");
+        let read = wait::until_async("a member answers", LIMIT, || cache::list(self.client(nth)));
+        let (stored, _) = self.runtime.block_on(read);
+        wait::until("the cache equals the store", LIMIT, || {
+            (cache.keys() == stored).then_some(())
+        });
+    }
+
+    /// The header of a linearizable read.
+    pub fn header(&self, nth: usize) -> pb::ResponseHeader {
+        wait::until("a member answers", LIMIT, || {
+            self.range(nth, 0).ok()?.header
+        })
+    }
+
+    /// Reads all keys at a revision.
+    pub fn range(&self, nth: usize, revision: i64) -> tonic::Result<pb::RangeResponse> {
+        let all = pb::RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            revision,
+            ..Default::default()
+        };
+        let read = async { timeout(REQUEST_LIMIT, self.client(nth).kv.range(all)).await };
+        let late = |_| tonic::Status::deadline_exceeded("no answer");
+        Ok(self.runtime.block_on(read).map_err(late)??.into_inner())
     }
 
     /// Asserts that a member has exactly the keys of the current history.
@@ -162,24 +197,16 @@ impl Site {
     }
 
     pub fn leader(&self) -> usize {
-        let leads = async |nth| {
-            let mut client = self.client(nth);
-            let status = client.maintenance.status(pb::StatusRequest::default());
-            let status = timeout(REQUEST_LIMIT, status)
-                .await
-                .ok()?
-                .ok()?
-                .into_inner();
+        let leads = |nth| {
+            let status = self.status(nth)?;
             (status.header?.member_id == status.leader).then_some(nth)
         };
         wait::until("there is a leader", LIMIT, || {
-            self.members
-                .clone()
-                .find_map(|nth| self.runtime.block_on(leads(nth)))
+            self.members.clone().find_map(leads)
         })
     }
 
-    fn client(&self, nth: usize) -> Client {
+    pub fn client(&self, nth: usize) -> Client {
         Client::lazy(&self.hosts.endpoint(nth), &Credentials::default())
     }
 }

@@ -46,7 +46,7 @@ impl World {
         self.hosts.kill(clone);
         flags.push("--force-new-cluster".to_owned());
         self.hosts.launch(clone, &flags);
-        let revision = self.put(clone, &"of the clone".into());
+        let revision = self.put(clone, &"of the clone".into()).revision;
         self.hosts.wait_archived(clone..clone + 1, revision);
         self.hosts.wipe(clone);
         let listed = BackupTool::default().fails(&[

@@ -1,6 +1,6 @@
 //! The cluster of one seed, the keys that it must have, and the watching client.
 
-use super::cache::{self, Cache, Keys, REQUEST_LIMIT};
+use super::cache::{self, Cache, Keys, REQUEST_LIMIT, Terms};
 use super::hosts::{Hosts, LIMIT, MEMBERS, poll};
 use bytes::Bytes;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -17,6 +17,7 @@ pub struct World {
     pub copies: Vec<String>,
     /// The highest revision that a write has returned.
     revision: i64,
+    terms: Terms,
     cache: Cache,
     runtime: Runtime,
 }
@@ -32,6 +33,7 @@ impl World {
             expected: Keys::new(),
             copies: Vec::new(),
             revision: 0,
+            terms: Terms::default(),
             cache: Cache::default(),
             runtime: runtime.expect("a runtime starts"),
         };
@@ -86,7 +88,9 @@ impl World {
     pub fn write(&mut self, nth: usize) {
         for _ in 0..self.random.random_range(1..4) {
             let key = Bytes::from(format!("key{}", self.random.random::<u64>()));
-            let revision = self.put(nth, &key);
+            let header = self.put(nth, &key);
+            self.terms.see(&header);
+            let revision = header.revision;
             assert!(
                 revision > self.revision,
                 "revision {revision} follows {}",
@@ -105,8 +109,7 @@ impl World {
         self.hosts.wait_archived(MEMBERS, self.revision);
     }
 
-    /// Returns the revision of the put.
-    pub fn put(&self, nth: usize, key: &Bytes) -> i64 {
+    pub fn put(&self, nth: usize, key: &Bytes) -> pb::ResponseHeader {
         let put = || async {
             let request = pb::PutRequest {
                 key: key.clone(),
@@ -114,7 +117,7 @@ impl World {
                 ..Default::default()
             };
             let response = timeout(REQUEST_LIMIT, self.client(nth).kv.put(request)).await;
-            Some(response.ok()?.ok()?.into_inner().header?.revision)
+            response.ok()?.ok()?.into_inner().header
         };
         self.runtime
             .block_on(wait::until_async("a put succeeds", LIMIT, put))

@@ -177,7 +177,9 @@ fn save(
         );
         warn_if_behind(&catalog, name, begun);
         let supersedes = catalog.superseded_by(&lineage, &[]);
-        description = description.in_timeline(lineage, supersedes);
+        description = description
+            .in_timeline(lineage, supersedes)
+            .with_history(origin.history.as_ref());
     }
     let mut sent = progress("uploading", bytes.len());
     let mut on_progress = |bytes| sent.reach(bytes);

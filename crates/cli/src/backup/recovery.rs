@@ -5,8 +5,8 @@ use crate::progress::progress;
 use anyhow::{anyhow, bail};
 use std::{env, path::Path};
 use sternpost_backup::{
-    Backup, Base, Change, FetchError, Reached, Replay, RestoreGoal, RestorePlan, format_time,
-    lineage,
+    Backup, Base, Change, Context, FetchError, Reached, Replay, RestoreGoal, RestorePlan,
+    format_time, lineage,
 };
 use sternpost_datadir::snapshot::{self, Compactions, File, NoSpace};
 use sternpost_proto::internal::timeline::Cause;
@@ -24,6 +24,8 @@ pub struct Recovery<'a> {
     /// The state that was reached.
     pub reached: StatePoint,
     reached_unix_millis: i64,
+    /// The context of that state, after [`Self::restore`].
+    pub context: Context,
 }
 
 impl<'a> Recovery<'a> {
@@ -45,6 +47,7 @@ impl<'a> Recovery<'a> {
                         base,
                         reached: full.name.point(),
                         reached_unix_millis: full.name.unix_millis,
+                        context: Context::default(),
                     });
                 }
                 Err(error) => error,
@@ -71,8 +74,13 @@ impl<'a> Recovery<'a> {
         let compactions = Compactions::of(file)?;
         let checked = self.base.description.check(hash_kv(store, compactions)?);
         checked.map_err(|error| anyhow!("{} is damaged: {error}", self.base.backup))?;
-        let mut replay = Replay::new(compactions);
-        self.follow(|changes| replay.apply(changes, store))?;
+        let (mut replay, mut context) = (Replay::new(compactions), Context::of(file)?);
+        self.follow(|changes| {
+            changes.iter().for_each(|it| context.note(it));
+            replay.apply(changes, store)
+        })?;
+        store.inherit(&context.history);
+        self.context = context;
         let parent = &self.plan.timeline.lineage;
         store.lineage(lineage::branch_off(parent, self.reached, Cause::Restored));
         eprintln!("writing the store");

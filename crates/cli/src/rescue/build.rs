@@ -10,10 +10,10 @@ use super::{
 use crate::{backup::Recovery, progress::progress};
 use anyhow::{anyhow, bail};
 use std::{fs, path::Path, sync::Arc};
-use sternpost_backup::{RestoreGoal, RestorePoint, Scope, lineage};
+use sternpost_backup::{Context, RestoreGoal, RestorePoint, Scope, lineage};
 use sternpost_datadir::snapshot::{self, Compactions, Export, File};
 use sternpost_proto::internal::timeline::Cause;
-use sternpost_raft::{InitialCluster, IntactLog};
+use sternpost_raft::{InitialCluster, IntactLog, NewestState};
 use sternpost_storage::{Importer, ReadView, StorageOptions, layout};
 
 /// Writes the state, without its alarms, into an empty store. `scratch` is for temporary files.
@@ -27,9 +27,13 @@ pub fn fill(
     let (view, members) = match (candidate.base, candidate.tail) {
         (Base::Empty | Base::Store(_), _) => (sources.view(candidate)?, candidate.members.clone()),
         (_, Some(tail)) => continue_archive(sources, candidate, tail, &layout::store(scratch))?,
-        (_, None) => return import_archive(sources, candidate, store),
+        (_, None) => {
+            let (compactions, members, _) = import_archive(sources, candidate, store)?;
+            return Ok((compactions, members));
+        }
     };
     let (path, point) = (scratch.join("snapshot"), view.point());
+    store.inherit(&view.term_history());
     eprintln!("writing a temporary snapshot");
     let write = || Export::begin(view)?.write_to(&mut fs::File::create(&path)?);
     write().map_err(|error| anyhow!("{}: {error}", path.display()))?;
@@ -50,6 +54,7 @@ pub fn import_origin(file: &File, store: &mut Importer) -> anyhow::Result<bool> 
     // The file doesn't name its cluster, so a timeline without a random ID stays unknown.
     let parent = lineage::of(&origin.lineage, 0);
     store.lineage(lineage::branch_off(&parent, origin.point, Cause::Restored));
+    store.inherit(&origin.history.unwrap_or_default());
     Ok(true)
 }
 
@@ -66,14 +71,25 @@ fn continue_archive(
         open_files_max: options.open_files_max,
         ..StorageOptions::for_import(dir)
     })?;
-    let (compactions, members) = import_archive(sources, candidate, &mut store)?;
+    let (compactions, members, context) = import_archive(sources, candidate, &mut store)?;
+    let logs = combine::logs(&sources.directories, &candidate.logs);
+    let logged_level = logs
+        .iter()
+        .filter_map(|it| it.level_after(tail.after.index))
+        .min();
+    store.require_level(context.feature_level.max(logged_level.unwrap_or(0)));
+    context
+        .alarms
+        .iter()
+        .flatten()
+        .for_each(|it| store.alarm(*it));
     let no_members = InitialCluster::new(Vec::new()).membership();
-    store.finish(
+    // The restored store gets a digest of its own.
+    store.finish_for_replay(
         (compactions.finished, compactions.scheduled),
         tail.after,
         &no_members,
     )?;
-    let logs = combine::logs(&sources.directories, &candidate.logs);
     let fits = logs.iter().map(|it| it.may_have_led_to(&options));
     if fits.collect::<Result<Vec<_>, _>>()?.contains(&false) {
         bail!(
@@ -83,14 +99,37 @@ fn continue_archive(
         );
     }
     let state = IntactLog::replay(&logs, Some(&options))?;
-    Ok((state.expect("the store has an applied entry").view, members))
+    let state = state.expect("the store has an applied entry");
+    if context.alarms.is_none() && state.has_missed_alarm
+        || has_other_result(sources, candidate, &state)
+    {
+        bail!(
+            "{} doesn't give on {} what it gave in the cluster, which may have had an alarm: add a newer snapshot, or run the command again without that log",
+            combine::log_names(&sources.directories, &candidate.logs),
+            candidate.name
+        );
+    }
+    Ok((state.view, members))
+}
+
+/// Whether the backups name another revision for an entry than the replay has produced. Their digests
+/// also cover the old cluster's members, which the archive doesn't record.
+fn has_other_result(sources: &Sources, candidate: &Candidate, state: &NewestState) -> bool {
+    let histories = sources.candidates.iter().map(|it| &it.history);
+    let related = histories.filter(|it| it.timeline() == candidate.history.timeline());
+    related.flat_map(|it| &it.named).any(|named| {
+        let found = state
+            .points
+            .binary_search_by_key(&named.index, |it| it.index);
+        found.is_ok_and(|nth| state.points[nth].revision != named.revision)
+    })
 }
 
 fn import_archive(
     sources: &Sources,
     candidate: &Candidate,
     store: &mut Importer,
-) -> anyhow::Result<(Compactions, Members)> {
+) -> anyhow::Result<(Compactions, Members, Context)> {
     let (timeline, last) = (candidate.history.timeline(), candidate.history.last);
     match candidate.base {
         Base::File(nth) => {
@@ -100,7 +139,7 @@ fn import_archive(
                 // The file has been through etcd, where its rules were not in force.
                 store.limits(&[]);
             }
-            Ok((compactions, candidate.members.clone()))
+            Ok((compactions, candidate.members.clone(), Context::of(file)?))
         }
         Base::Backups(nth) => {
             let backups = &sources.locations[nth].1;
@@ -113,7 +152,12 @@ fn import_archive(
                 index => RestoreGoal::Point(RestorePoint { timeline, index }),
             };
             let mut recovery = Recovery::of(backups, backups.target(&scope, Some(goal))?)?;
-            Ok((recovery.restore(store)?, members_in(&recovery.base.file)))
+            let compactions = recovery.restore(store)?;
+            Ok((
+                compactions,
+                members_in(&recovery.base.file),
+                recovery.context,
+            ))
         }
         Base::Empty | Base::Store(_) => unreachable!("a directory is no archive"),
     }

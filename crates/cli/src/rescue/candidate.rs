@@ -1,7 +1,10 @@
 //! A state that the sources can yield, and the way to build it.
 
 use super::history::History;
-use crate::{backup::text_field, print::Field};
+use crate::{
+    backup::{Backups, text_field},
+    print::Field,
+};
 use sternpost_backup::{Timeline, lineage};
 use sternpost_proto::internal::MemberRecord;
 use sternpost_raft::{Identity, NewestState};
@@ -106,7 +109,8 @@ impl Candidate {
             entries: state.entries,
             compacted: view.compact_revision(),
             is_unused: view.is_new_cluster(),
-            changes: None,
+            terms: view.term_history(),
+            ..History::default()
         };
         Self {
             members,
@@ -116,18 +120,43 @@ impl Candidate {
     }
 
     /// The last state of a timeline; `None` if the timeline restores nothing.
-    pub fn of_backups(url: &str, location: usize, timeline: &Timeline) -> Option<Self> {
-        let ends = timeline.restorable().into_iter().map(|it| it.last.point());
-        let last = ends.max_by_key(|it| (it.revision, it.index))?;
+    pub fn of_backups(
+        url: &str,
+        location: usize,
+        backups: &Backups,
+        timeline: &Timeline,
+    ) -> anyhow::Result<Option<Self>> {
+        let ends = timeline.restorable().into_iter().map(|it| it.last);
+        let Some(last) = ends.max_by_key(|it| (it.revision, it.index)) else {
+            return Ok(None);
+        };
+        let terms = timeline.newest_history(&backups.repository, last);
         let history = History {
             cluster_id: u64::from_str_radix(&timeline.cluster, 16).unwrap_or(0),
             lineage: timeline.lineage.clone(),
-            last,
-            committed: last,
+            last: last.point(),
+            committed: last.point(),
+            named: timeline.names().map(|it| it.point()).collect(),
+            terms: backups.runtime.block_on(terms)?,
             ..History::default()
         };
         let base = Base::Backups(location);
-        Some(Self::new(url.to_owned(), base, Condition::Backups, history))
+        Ok(Some(Self::new(
+            url.to_owned(),
+            base,
+            Condition::Backups,
+            history,
+        )))
+    }
+
+    /// Whether its last revisions may not be committed, so that clients may have seen others.
+    pub fn has_open_tail(&self) -> bool {
+        self.tail.is_some() || self.history.committed.revision < self.history.last.revision
+    }
+
+    /// Whether it needs the store or the log of this directory.
+    pub fn uses(&self, directory: usize) -> bool {
+        self.base == Base::Store(directory) || self.logs.contains(&directory)
     }
 
     /// Whether a member can run on it.

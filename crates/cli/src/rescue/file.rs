@@ -47,6 +47,7 @@ impl SnapshotFile {
             revision,
             ..StatePoint::default()
         };
+        let terms = origin.as_ref().and_then(|it| it.history.clone());
         let (timelines, last) = origin.map_or((Vec::new(), unplaced), |it| (it.lineage, it.point));
         let history = History {
             lineage: lineage::of(&timelines, 0),
@@ -54,6 +55,7 @@ impl SnapshotFile {
             last,
             committed: last,
             compacted,
+            terms: terms.unwrap_or_default(),
             ..History::default()
         };
         let name = path.display().to_string();

@@ -1,9 +1,7 @@
 //! Decides whether one copy of a cluster's data has all acknowledged writes of another.
 //!
-//! Revisions alone can't decide that. A deposed leader may have logged more writes than were ever
-//! acknowledged, two histories use the same revisions for different writes, and only keys have
-//! revisions. So the log entries are compared. Where the logs are purged or lost, the digests and
-//! the changes of keys may still show a difference.
+//! The IDs of the terms decide that (docs/adr/0047). Copies without a common ID, such as etcd's, need
+//! evidence in their content: a state that both had, and no difference in entries, digests or keys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,8 +9,13 @@ use std::{
     ops::RangeInclusive,
 };
 use sternpost_backup::lineage::Branch;
+use sternpost_datadir::snapshot::Keyless;
+use sternpost_proto::internal as pb;
 use sternpost_raft::Fingerprint;
-use sternpost_storage::StatePoint;
+use sternpost_storage::{
+    StatePoint,
+    terms::{Relation, committed_up_to, compare},
+};
 
 /// The changes of this many revisions are compared between two copies.
 const COMPARED_REVISIONS: i64 = 1000;
@@ -39,6 +42,12 @@ pub struct History {
     pub is_unused: bool,
     /// The changes in the [`History::compared_revisions`] of all copies; `None` for backups.
     pub changes: Option<Changes>,
+    /// The users, roles and leases; `None` for backups.
+    pub keyless: Option<Keyless>,
+    /// The terms up to the newest state, as far as they are recorded.
+    pub terms: pb::History,
+    /// The states in the names of the backups, also of those behind a gap.
+    pub named: Vec<StatePoint>,
 }
 
 /// The revision and a hash of some rows of the MVCC history.
@@ -81,24 +90,89 @@ impl History {
 
     /// Whether a recovery from this copy keeps all writes that `other` may have acknowledged.
     pub fn contains(&self, other: &Self) -> bool {
-        if self.timeline() == other.timeline() {
-            return self.continues(other);
+        let is_same_timeline = self.timeline() == other.timeline();
+        if std::ptr::eq(self, other)
+            || self.has_origin_of(other)
+            || other.is_empty() && !self.is_empty()
+        {
+            return true;
         }
-        let revision = other.last.revision;
-        if let Some(branch) = self.branch_from(other.timeline()) {
-            return revision <= branch.parent_revision
-                && !self.lacks_commands_after(branch, other)
-                && !self.has_other_changes(other, revision);
+        let own = self.known_terms();
+        let found = compare(&own, &other.known_terms());
+        match found.relation {
+            // Only a leader of the same timeline replaces entries.
+            Relation::Contains if found.replaces_tail => {
+                is_same_timeline && self.has_committed_of(other)
+            }
+            Relation::Contains => !self.has_other_changes(other, other.last.revision),
+            Relation::IsContained | Relation::Forked => false,
+            Relation::Unknown if is_same_timeline => {
+                !found.have_parted
+                    && self.continues(other)
+                    && (self.had_state(other, other.last) || self.had_state(other, other.committed))
+            }
+            Relation::Unknown => self.branch_from(other.timeline()).is_some_and(|branch| {
+                other.last.revision <= branch.parent_revision
+                    && !self.lacks_commands_after(branch, other)
+                    && !self.has_other_changes(other, other.last.revision)
+                    && self.had_state(other, other.last)
+            }),
         }
-        // A restored cluster serves no client before it has drawn its timeline.
-        let has_its_origin = match &other.lineage[..] {
-            [own, parent, ..] => self
-                .branch_from(parent.timeline)
-                .is_some_and(|it| it.parent_revision >= own.parent_revision),
-            _ => self.cluster_id == other.cluster_id,
+    }
+
+    /// The terms, with the entries that aren't known to be committed as only logged.
+    fn known_terms(&self) -> pb::History {
+        committed_up_to(&self.terms, self.committed)
+    }
+
+    /// Whether no client has ever written to the cluster.
+    fn is_empty(&self) -> bool {
+        self.last.revision <= 1
+            && self.terms.last_keyless_write == 0
+            && self.keyless.as_ref().is_none_or(Keyless::is_empty)
+    }
+
+    /// Whether `other` has never served, and this copy has the state that it began with.
+    fn has_origin_of(&self, other: &Self) -> bool {
+        let began = &other.lineage[0];
+        let origin = other
+            .terms
+            .inherited
+            .last()
+            .filter(|it| it.last == began.parent_index);
+        let mut own = self.terms.applied.iter().chain(&self.terms.inherited);
+        // The ID of a restored cluster comes from its data.
+        let is_same_restore =
+            self.cluster_id == other.cluster_id && self.last.revision >= other.last.revision;
+        other.is_unused
+            && !self.is_unused
+            && (is_same_restore
+                || origin.is_some_and(|origin| {
+                    own.any(|it| it.id == origin.id && it.last >= origin.last)
+                }))
+    }
+
+    /// Whether the content shows that this copy has had a state of `other`.
+    fn had_state(&self, other: &Self, state: StatePoint) -> bool {
+        let named = self.named.iter().filter(|it| it.index <= self.last.index);
+        let mut points = self.points.iter().chain(named).chain([&self.last]);
+        let mut entries = other.entries.range(..=state.index);
+        let last_write = entries.rfind(|it| it.1.is_write);
+        let has_keyless = || Some(self.keyless.as_ref()?.includes(other.keyless.as_ref()?));
+        state.index > 0 && points.any(|it| *it == state)
+            || last_write.is_some_and(|(index, it)| self.entries.get(index) == Some(it))
+            || self.has_change_at(other, state.revision) && has_keyless() == Some(true)
+    }
+
+    /// Whether both copies still have the change that made a revision, and it is the same.
+    fn has_change_at(&self, other: &Self, revision: i64) -> bool {
+        let (Some(Changes(own)), Some(Changes(theirs))) = (&self.changes, &other.changes) else {
+            return false;
         };
-        (other.is_unused && has_its_origin && self.last.revision >= revision)
-            || (revision <= 1 && self.last.revision > 1)
+        let mut rows = theirs
+            .range((revision, 0)..=(revision, u64::MAX))
+            .peekable();
+        revision == 1 || rows.peek().is_some() && rows.all(|it| own.contains(it))
     }
 
     /// Whether this copy has the entries that `other`, on the same timeline, knows to be committed.
@@ -111,16 +185,15 @@ impl History {
             && !self.has_other_changes(other, point.revision)
     }
 
-    /// Whether this copy has compacted all revisions of `other`, which can hide that they forked.
-    pub fn has_compacted(&self, other: &Self) -> bool {
-        self.timeline() == other.timeline() && self.compacted > other.last.revision
-    }
-
     /// The number of writes at the end of the log of `other` that a later leader has replaced here.
     pub fn replaced_writes_of(&self, other: &Self) -> usize {
         let is_replaced = |(index, theirs): &(&u64, &Fingerprint)| {
             let own = self.entries.get(index);
-            theirs.is_write && own.map_or(**index > self.last.index, |own| own != *theirs)
+            let mut spans = self.terms.applied.iter();
+            let span = spans.find(|it| (it.first..=it.last).contains(index));
+            let has_other_term = span.is_some_and(|it| it.term != theirs.term);
+            let is_missing = **index > self.last.index || has_other_term;
+            theirs.is_write && own.map_or(is_missing, |own| own != *theirs)
         };
         match self.timeline() == other.timeline() && self.last.index > 0 {
             true => other.entries.iter().filter(is_replaced).count(),
@@ -242,10 +315,12 @@ pub(super) mod tests {
     }
 
     pub fn backups(terms: &[u32]) -> History {
+        let log = log(terms, terms.len());
         History {
             term: None,
             points: Vec::new(),
-            ..log(terms, terms.len())
+            named: log.points.clone(),
+            ..log
         }
     }
 
@@ -259,7 +334,7 @@ pub(super) mod tests {
         let point = |index| StatePoint {
             index,
             revision: 2,
-            digest: 0,
+            digest: entries[..index as usize].iter().map(|it| it.1).sum(),
         };
         History {
             lineage: lineage::of(&[], 7),
@@ -308,7 +383,7 @@ pub(super) mod tests {
         for (case, newer, older, contains) in [
             ("a late follower", newer((1, 2)), older(2), true),
             ("a deposed leader", newer((2, 3)), older(1), true),
-            ("no overlap", purged, older(2), true),
+            ("no overlap", purged, older(2), false),
             ("a committed entry", newer((2, 3)), older(2), false),
             ("the same term", newer((1, 3)), older(1), false),
         ] {
@@ -329,6 +404,7 @@ pub(super) mod tests {
     #[test]
     fn a_snapshot_of_etcd_is_compared_by_its_changes() {
         let with_rows = |mut history: History, values: &[&str]| {
+            history.keyless = Some(Keyless::default());
             let changes = history.changes.insert(Changes::default());
             for (revision, value) in (2_i64..).zip(values) {
                 changes.add(&(0..=9), &revision.to_be_bytes(), value.as_bytes());
@@ -338,7 +414,7 @@ pub(super) mod tests {
         let member = with_rows(log(&[1, 1], 2), &["a", "b"]);
         for (value, contains) in [("a", true), ("x", false)] {
             let mut snapshot = with_rows(backups(&[1]), &[value]);
-            snapshot.last.index = 0;
+            (snapshot.last.index, snapshot.committed.index) = (0, 0);
             assert_eq!(member.contains(&snapshot), contains, "{value}");
         }
     }
@@ -358,11 +434,11 @@ pub(super) mod tests {
         };
         for (case, parent_index, second, committed, contains) in [
             ("a later command", 1, 3, 2, false),
-            ("an uncommitted command", 1, 3, 1, true),
+            ("a command that may be committed", 1, 3, 1, false),
             ("an election", 1, 0, 2, true),
             ("a command of both", 1, 2, 2, true),
-            ("an earlier command", 2, 3, 2, true),
-            ("an unknown index", 0, 3, 2, true),
+            ("another earlier command", 2, 3, 2, false),
+            ("an unknown index", 0, 3, 2, false),
         ] {
             let parent = stopped(&[(1, 1), (1, second)], committed);
             assert_eq!(branched(parent_index).contains(&parent), contains, "{case}");
@@ -381,6 +457,13 @@ pub(super) mod tests {
         let (older, mut newer) = (log(&[1, 1], 1), log(&[1, 1, 1], 3));
         newer.points[0].digest = 9;
         assert!(newer.contains(&older));
+    }
+
+    #[test]
+    fn without_a_common_state_nothing_is_contained() {
+        let (older, mut purged) = (log(&[1], 1), log(&[1, 1, 1], 3));
+        purged.points.drain(..2);
+        assert!(!purged.contains(&older));
     }
 
     #[test]

@@ -19,6 +19,9 @@ pub enum Goal {
 /// A log with entries that no candidate of directories has.
 pub struct UnreachedLog {
     pub name: String,
+    /// The position of its directory in the sources.
+    pub directory: usize,
+    pub has_writes: bool,
     pub cluster_id: u64,
     pub end: LogMark,
 }
@@ -55,8 +58,22 @@ pub enum Doubt<'a> {
     Unreached(&'a UnreachedLog, u64),
     /// A later leader has replaced this many writes that are not known to be committed.
     Replaced(&'a Candidate, usize),
-    /// The newest data has compacted all its revisions, so a fork wouldn't show.
-    Compacted(&'a Candidate),
+}
+
+impl Plan<'_> {
+    /// Whether a restore would give up writes in the log of this directory, and use none of its data.
+    /// That needs the operator's consent, which is a command without the directory.
+    pub fn leaves_out(&self, directory: usize) -> bool {
+        self.doubts.iter().any(|doubt| {
+            matches!(doubt, Doubt::Unreached(log, _) if log.directory == directory && log.has_writes)
+        }) && !self.newest[0].uses(directory)
+    }
+
+    /// Whether that is true of any directory.
+    pub fn leaves_out_a_log(&self) -> bool {
+        let is_left_out = |it: &Doubt<'_>| matches!(it, Doubt::Unreached(log, _) if self.leaves_out(log.directory));
+        self.doubts.iter().any(is_left_out)
+    }
 }
 
 /// Makes the plan. Of equal candidates, the first is used.
@@ -122,12 +139,18 @@ fn newest(all: &[Candidate]) -> Vec<&Candidate> {
             found.push(candidate);
         }
     }
-    // Logs may continue a snapshot or the backups, but not a directory with the same state.
     for best in &mut found {
         let equal = all.iter().filter(|it| it.history.contains(&best.history));
+        // The same writes may be followed by elections and changes of members.
+        let is_alike = |it: &&Candidate| {
+            it.condition == best.condition && it.history.timeline() == best.history.timeline()
+        };
+        let latest = equal.clone().filter(is_alike).min_by_key(position);
+        // Logs may continue a snapshot or the backups, but not a directory with the same state.
         let continued = equal.filter(|it| it.tail.is_some());
         *best = continued
             .max_by_key(|it| it.tail.map(|it| it.end))
+            .or(latest)
             .unwrap_or(best);
     }
     found.sort_by_key(|it| Reverse(it.history.lineage[0].began_unix_millis));
@@ -140,25 +163,40 @@ fn doubts<'a>(
     logs: &'a [UnreachedLog],
 ) -> Vec<Doubt<'a>> {
     let history = &newest.history;
-    let (term, index) = match newest.tail {
-        Some(tail) => (Some(tail.end.term), tail.end.index),
-        None => (history.term, history.last.index),
-    };
-    let is_later =
-        |end: LogMark| term.map_or(end.index > index, |term| end > LogMark { term, index });
-    let logs = logs
-        .iter()
-        .filter(|it| it.cluster_id == history.cluster_id && is_later(it.end));
-    let logs = logs.map(|it| Doubt::Unreached(it, it.end.index.saturating_sub(index).max(1)));
-    let older = all
-        .iter()
-        .filter_map(|it| match history.replaced_writes_of(&it.history) {
-            0 => history
-                .has_compacted(&it.history)
-                .then_some(Doubt::Compacted(it)),
-            count => Some(Doubt::Replaced(it, count)),
-        });
-    logs.chain(older).collect()
+    let unreached = logs.iter().filter_map(|log| {
+        let count = match log.cluster_id == history.cluster_id {
+            true => entries_after(newest, newest.tail.map(|it| it.end), log.end),
+            // The newest data contains all states of that cluster.
+            false => {
+                let related = all
+                    .iter()
+                    .filter(|it| it.history.cluster_id == log.cluster_id);
+                let counts = related.map(|it| entries_after(it, None, log.end));
+                counts.min().unwrap_or(1) * u64::from(log.has_writes)
+            }
+        };
+        (count > 0).then_some(Doubt::Unreached(log, count))
+    });
+    let replaced = all.iter().filter_map(|it| {
+        let count = history.replaced_writes_of(&it.history);
+        (count > 0).then_some(Doubt::Replaced(it, count))
+    });
+    unreached.chain(replaced).collect()
+}
+
+/// The least number of entries by which a log that ends at `end` passes a state, or its `tail`.
+fn entries_after(state: &Candidate, tail: Option<LogMark>, end: LogMark) -> u64 {
+    let own = (state.history.term, state.history.last.index);
+    let (term, index) = tail.map_or(own, |it| (Some(it.term), it.index));
+    match term.map_or(end.index > index, |term| end > LogMark { term, index }) {
+        true => end.index.saturating_sub(index).max(1),
+        false => 0,
+    }
+}
+
+/// Sorts the log that raft prefers first.
+fn position(candidate: &&Candidate) -> Reverse<(Option<u64>, u64)> {
+    Reverse((candidate.history.term, candidate.history.last.index))
 }
 
 /// `None` unless a quorum of the members is sure to keep the newest data.
@@ -167,7 +205,6 @@ fn quorum<'a>(newest: &'a Candidate, all: &'a [Candidate]) -> Option<Start<'a>> 
     let related = all
         .iter()
         .filter(|it| it.can_start() && it.history.timeline() == history.timeline());
-    let position = |it: &&Candidate| Reverse((it.history.term, it.history.last.index));
     let mut voters = Vec::from_iter(newest.voters());
     voters.sort_by_key(|it| &it.1.name);
     let (mut intact, mut lost) = (Vec::new(), Vec::new());

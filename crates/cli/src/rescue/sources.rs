@@ -24,7 +24,7 @@ use std::{
 use sternpost_backup::Location;
 use sternpost_datadir::{
     inventory::{Holding, Inventory, check_vacant},
-    snapshot::{File, NoSpace},
+    snapshot::{File, Keyless, NoSpace},
     takeover::log_files,
 };
 use sternpost_raft::{IntactLog, NewestState, wal::Contents};
@@ -118,7 +118,7 @@ impl Sources {
         for path in given.paths {
             let url = path.to_string_lossy();
             if url.contains("://") {
-                self.add_backups(&url, open(&url)?);
+                self.add_backups(&url, open(&url)?)?;
             } else if path.is_file() {
                 self.add_file(path, None, given)?;
             } else if layout::member(path).exists() || find(path, None)?.holding != Holding::Nothing
@@ -127,30 +127,31 @@ impl Sources {
             } else {
                 match open(&url)? {
                     backups if backups.timelines().next().is_none() => dirs.push(path.as_path()),
-                    backups => self.add_backups(&url, backups),
+                    backups => self.add_backups(&url, backups)?,
                 }
             }
         }
         if let Some(url) = given.backup_url {
-            self.add_backups(url, open(url)?);
+            self.add_backups(url, open(url)?)?;
         }
         Ok(dirs)
     }
 
     /// Adds the timelines that no other has replaced.
-    fn add_backups(&mut self, url: &str, backups: Backups) {
+    fn add_backups(&mut self, url: &str, backups: Backups) -> anyhow::Result<()> {
         let count = self.candidates.len();
         for timeline in backups.catalog.current(&backups.scope) {
             eprintln!("{timeline}");
             let highest = backups.catalog.highest_revision(&timeline.lineage);
             self.known_revision = self.known_revision.max(highest);
-            let candidate = Candidate::of_backups(url, self.locations.len(), timeline);
+            let candidate = Candidate::of_backups(url, self.locations.len(), &backups, timeline)?;
             self.candidates.extend(candidate);
         }
         if self.candidates.len() == count {
             eprintln!("warning: {url} has no restorable backup; name each snapshot file itself");
         }
         self.locations.push((url.to_owned(), backups));
+        Ok(())
     }
 
     /// Adds a snapshot file, or the database in the directory of an etcd `member`.
@@ -348,6 +349,8 @@ impl Sources {
                 .filter(|it| reached < Some((Some(it.term), it.index)));
             self.unreached.extend(end.map(|end| UnreachedLog {
                 name: directory.path.display().to_string(),
+                directory: head,
+                has_writes: directory.log().has_writes(),
                 cluster_id: directory.identity().cluster_id,
                 end,
             }));
@@ -360,7 +363,7 @@ impl Sources {
         self.known_revision = revisions.fold(self.known_revision, i64::max);
     }
 
-    /// Opens one candidate at a time, and notes the changes that the plan compares.
+    /// Opens one candidate at a time, and notes the content that the plan compares.
     fn add_changes(&mut self) -> anyhow::Result<()> {
         let all = self.candidates.iter().enumerate();
         let readable = all.filter(|it| !matches!(it.1.base, Base::Backups(_)));
@@ -374,11 +377,15 @@ impl Sources {
         ranges.dedup();
         for nth in positions.iter().filter(|_| positions.len() > 1) {
             let candidate = &self.candidates[*nth];
-            let changes = match candidate.base {
-                Base::File(file) => self.files[file].changes(&ranges)?,
-                _ => changes(&self.view(candidate)?, &ranges)?,
+            let (changes, keyless) = if let Base::File(file) = candidate.base {
+                let file = &self.files[file];
+                (file.changes(&ranges)?, Keyless::of_file(&file.file)?)
+            } else {
+                let view = self.view(candidate)?;
+                (changes(&view, &ranges)?, Keyless::of_view(&view)?)
             };
-            self.candidates[*nth].history.changes = Some(changes);
+            let history = &mut self.candidates[*nth].history;
+            (history.changes, history.keyless) = (Some(changes), Some(keyless));
         }
         Ok(())
     }

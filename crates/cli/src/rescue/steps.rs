@@ -32,13 +32,6 @@ pub fn warn(plan: &Plan<'_>) {
                     "its last {count} writes are left out, because a later leader has replaced them; they can have been acknowledged only if other members have lost data"
                 ),
             ),
-            Doubt::Compacted(older) => (
-                &older.name,
-                format!(
-                    "{} has compacted the revisions of {}, which has other writes if the cluster was ever reverted to an older copy",
-                    plan.newest[0].name, older.name
-                ),
-            ),
         };
         eprintln!("warning: keep a copy of {name}: {why}");
     }
@@ -84,13 +77,13 @@ pub fn start(sources: &Sources, start: &Start<'_>) -> String {
 }
 
 /// The command that restores a candidate, and what it does.
-pub fn restore(sources: &Sources, newest: &Candidate) -> String {
+pub fn restore(sources: &Sources, plan: &Plan<'_>, newest: &Candidate) -> String {
     let has_log_dirs = sources.directories.iter().any(|it| it.has_separate_log());
     let log_dir = has_log_dirs
         .then_some("If the member uses --wal-dir, move its old log away, and add that flag.\n");
     format!(
         "Unless another disk or backup has newer data, stop all members, and run:\n{}It makes one member, which serves alone on any host, and prints how to add the others.\n{}",
-        command(sources, newest, None),
+        command(sources, plan, newest, None),
         log_dir.unwrap_or_default()
     )
 }
@@ -104,7 +97,10 @@ pub fn choice(sources: &Sources, plan: &Plan<'_>, flags: Option<&[String]>) -> S
             0 => String::new(),
             millis => format!(", {} at {}", own.cause, format_time(millis)),
         };
-        let (state, command) = (describe(sources, newest), command(sources, newest, flags));
+        let (state, command) = (
+            describe(sources, newest),
+            command(sources, plan, newest, flags),
+        );
         text += &format!("Timeline {}{origin}: {state}\n{command}", own.timeline);
     }
     text
@@ -156,12 +152,22 @@ fn addition(member: &MemberRecord) -> String {
     )
 }
 
-fn command(sources: &Sources, newest: &Candidate, flags: Option<&[String]>) -> String {
+/// The command that restores one history, with the `flags` of a restore or else suggested ones.
+pub fn command(
+    sources: &Sources,
+    plan: &Plan<'_>,
+    newest: &Candidate,
+    flags: Option<&[String]>,
+) -> String {
     let flags = match flags {
         Some(flags) => Vec::from_iter(flags.iter().map(|it| quote(it))).join(" "),
+        // Clients may have seen the revisions of another history.
+        None if plan.newest.len() > 1 => {
+            format!("--raise-revision {}", suggested_flags(sources, newest))
+        }
         None => suggested_flags(sources, newest),
     };
-    let selection = selection(sources, newest).join(" ");
+    let selection = selection(sources, plan, newest).join(" ");
     format!("  sternpost snapshot restore {selection} {flags}\n")
 }
 
@@ -175,14 +181,14 @@ fn suggested_flags(sources: &Sources, newest: &Candidate) -> String {
     let name = name.unwrap_or("default");
     let now = Utc::now().format("%Y%m%d-%H%M%S%3f");
     format!(
-        "--raise-revision --name {} --data-dir {}",
+        "--name {} --data-dir {}",
         quote(name),
         quote(&format!("restored-{now}/{}", name.replace('/', "_")))
     )
 }
 
 /// The arguments with which a restore reads the sources of one history, and no others.
-fn selection(sources: &Sources, newest: &Candidate) -> Vec<String> {
+fn selection(sources: &Sources, plan: &Plan<'_>, newest: &Candidate) -> Vec<String> {
     let is_contained = |it: &&Candidate| newest.history.contains(&it.history);
     let is_foreign = |nth| {
         sources
@@ -210,6 +216,7 @@ fn selection(sources: &Sources, newest: &Candidate) -> Vec<String> {
         let logs = candidate.logs.iter().filter(|nth| !is_foreign(**nth));
         pairs.extend(logs.map(|nth| (*nth, *nth)));
     }
+    pairs.retain(|(dir, log)| !plan.leaves_out(*dir) && !plan.leaves_out(*log));
     if let (Base::Backups(nth), [], [], [_]) = (newest.base, &pairs[..], &dirs[..], &words[..]) {
         // Alone, the backups would have to reach their newest state, which may lie behind a gap.
         let (timeline, last) = (newest.history.timeline(), newest.history.last);

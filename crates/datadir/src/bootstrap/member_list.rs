@@ -87,7 +87,7 @@ async fn fetch_one(
         purpose: Purpose::Control,
     });
     let answer = async {
-        match channel.members(MembersRequest {}).await {
+        match channel.members(MembersRequest::default()).await {
             Err(error) => Err(members.explain(url, error).await),
             answer => answer,
         }

@@ -54,10 +54,7 @@ pub fn import(
     on_progress: &mut dyn FnMut(usize),
 ) -> anyhow::Result<()> {
     import_leases(file, store)?;
-    file.each(ALARM.as_bytes(), &mut |key, _| {
-        store.alarm(decode::<AlarmMember>("an alarm", key)?);
-        Ok(())
-    })?;
+    alarms(file)?.into_iter().for_each(|it| store.alarm(it));
     import_auth(file, store)?;
     import_history(file, store, on_progress)
 }
@@ -104,6 +101,16 @@ fn import_history(
         on_progress(key.len() + value.len());
         store.history_row(key, value).map_err(anyhow::Error::from)
     })
+}
+
+/// The active alarms in a file.
+pub fn alarms(file: &File) -> anyhow::Result<Vec<AlarmMember>> {
+    let mut alarms = Vec::new();
+    file.each(ALARM.as_bytes(), &mut |key, _| {
+        alarms.push(decode("an alarm", key)?);
+        Ok(())
+    })?;
+    Ok(alarms)
 }
 
 /// The leases in a file.
@@ -177,6 +184,6 @@ pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> anyhow::Result
     Ok(())
 }
 
-fn decode<T: Message + Default>(what: &str, bytes: &[u8]) -> anyhow::Result<T> {
+pub(super) fn decode<T: Message + Default>(what: &str, bytes: &[u8]) -> anyhow::Result<T> {
     T::decode(bytes).map_err(|error: DecodeError| anyhow!("{what} can't be read: {error}"))
 }

@@ -14,6 +14,7 @@ mod frames;
 pub mod fuzz;
 mod hash;
 mod import;
+mod keyless;
 mod origin;
 mod packing;
 mod row;
@@ -26,9 +27,10 @@ pub use export::{Export, Piece};
 pub use file::File;
 pub use hash::{HashKv, hash_kv};
 pub use import::{
-    Compactions, has_limits, import, import_auth, import_auth_rows, import_limits,
+    Compactions, alarms, has_limits, import, import_auth, import_auth_rows, import_limits,
     import_without_alarms, leases,
 };
+pub use keyless::Keyless;
 pub use origin::{Origin, origin};
 pub(crate) use packing::may_be_snapshot;
 pub use status::status;

@@ -5,7 +5,7 @@ use super::{
     schema::{META, ORIGIN},
 };
 use prost::Message as _;
-use sternpost_proto::internal::{SnapshotOrigin, Timeline};
+use sternpost_proto::internal::{History, SnapshotOrigin, Timeline};
 use sternpost_storage::StatePoint;
 
 /// Where a snapshot comes from.
@@ -14,6 +14,10 @@ pub struct Origin {
     pub lineage: Vec<Timeline>,
     /// The state in the file.
     pub point: StatePoint,
+    /// The terms up to that state, if the file records them.
+    pub history: Option<History>,
+    /// The cluster's feature level, or 0.
+    pub feature_level: u32,
 }
 
 /// Reads the origin of a snapshot; `None` if etcd or an earlier version wrote the file.
@@ -39,10 +43,14 @@ pub fn origin(file: &File) -> anyhow::Result<Option<Origin>> {
         index,
         revision,
         digest,
+        history,
+        feature_level,
         ..
     } = origin;
     Ok(Some(Origin {
         lineage,
+        history,
+        feature_level,
         point: StatePoint {
             index,
             revision,

@@ -300,6 +300,8 @@ fn origin_row(view: &ReadView) -> Vec<u8> {
         index: applied.index,
         revision: view.revision(),
         digest: view.state_digest(),
+        history: Some(view.term_history()),
+        feature_level: view.feature_level(),
     };
     origin.encode_to_vec()
 }

@@ -119,6 +119,7 @@ fn is_client_write(verb: &Verb) -> bool {
         | Verb::Login(_)
         | Verb::DigestBase(_) => false,
         Verb::Put(_)
+        | Verb::RaiseRevision(_)
         | Verb::DeleteRange(_)
         | Verb::Txn(_)
         | Verb::LeaseGrant(_)

@@ -46,6 +46,7 @@ pub(super) fn of(verb: Verb, is_etcds: bool) -> Request {
         Verb::ClusterVersion(_)
         | Verb::Login(_)
         | Verb::DigestBase(_)
+        | Verb::RaiseRevision(_)
         | Verb::Downgrade(_)
         | Verb::Limits(_) => nothing(),
     }

@@ -102,7 +102,7 @@ impl Http2 {
     pub(super) fn identify(&self, caller: Caller) -> BoxFuture<'static, Result<(), Status>> {
         let connection = self.clone();
         let mut client = PeerClient::new(tower::service_fn(move |it| connection.clone().send(it)));
-        let mut request = tonic::Request::new(MembersRequest {});
+        let mut request = tonic::Request::new(MembersRequest::default());
         caller.write(request.metadata_mut());
         Box::pin(async move { client.members(request).await.map(drop) })
     }

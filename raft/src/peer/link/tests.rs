@@ -127,7 +127,7 @@ async fn call(
         urls,
         purpose,
     });
-    Ok(channel.members(pb::MembersRequest {}).await?.term)
+    Ok(channel.members(pb::MembersRequest::default()).await?.term)
 }
 
 /// A member on port 1, with standing connections.

@@ -33,15 +33,19 @@ impl Delivery {
     pub fn cancel_compacted(&mut self, compact_revision: i64) {
         for watcher in self.registry.catching_up_in(i64::MIN, compact_revision - 1) {
             let Watch { session, id, .. } = self.registry.get(watcher).watch;
-            self.remove_watch(session, id);
-            let notice = Notice {
-                watch_id: id,
-                canceled: true,
-                compact_revision,
-                ..Notice::default()
-            };
-            self.notify(session, notice);
+            self.end_compacted(session, id, compact_revision);
         }
+    }
+
+    pub(super) fn end_compacted(&mut self, session: SessionKey, id: i64, compact_revision: i64) {
+        self.remove_watch(session, id);
+        let notice = Notice {
+            watch_id: id,
+            canceled: true,
+            compact_revision,
+            ..Notice::default()
+        };
+        self.notify(session, notice);
     }
 
     /// Ends every stream in which a watcher is catching up.

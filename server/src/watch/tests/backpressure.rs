@@ -28,6 +28,7 @@ fn watch(world: &mut World, key: &str, start_revision: i64) -> SessionKey {
         watch_id: 0,
         form: Form::default(),
         progress_notify: false,
+        lost_until: None,
     };
     assert!(world.create(stream, request));
     assert!(world.receive(stream).unwrap().unwrap().created);
@@ -182,6 +183,7 @@ fn the_fragments_of_a_response_do_not_wait_for_each_other() {
             ..Form::default()
         },
         progress_notify: false,
+        lost_until: None,
     };
     assert!(world.create(stream, request));
     assert!(world.receive(stream).unwrap().unwrap().created);

@@ -51,6 +51,7 @@ impl Stream {
                 ..Form::default()
             },
             progress_notify: false,
+            lost_until: None,
         };
         assert!(self.world.create(self.key, request));
         assert_eq!(self.read(), 0);

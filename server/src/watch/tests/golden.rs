@@ -151,6 +151,7 @@ fn create_request(range: &str, options: &[&str]) -> CreateRequest {
             fragment: has("fragment"),
         },
         progress_notify: has("progress"),
+        lost_until: None,
     }
 }
 

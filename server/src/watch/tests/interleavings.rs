@@ -272,6 +272,7 @@ impl Run {
             watch_id,
             form,
             progress_notify,
+            lost_until: None,
         };
         assert!(
             self.world.create(self.keys[stream], request),

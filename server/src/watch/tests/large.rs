@@ -38,6 +38,7 @@ fn watch(world: &mut World, stream: SessionKey, (key, end): (&str, &str), form: 
         watch_id: 0,
         form,
         progress_notify: false,
+        lost_until: None,
     };
     assert!(world.create(stream, request));
     assert!(world.receive(stream).unwrap().unwrap().created);

@@ -23,6 +23,7 @@ fn request(watch_id: i64, (key, range_end): (&str, &str), prev_kv: bool) -> Crea
             ..Form::default()
         },
         progress_notify: false,
+        lost_until: None,
     }
 }
 

@@ -175,6 +175,7 @@ impl Model {
             }
             Verb::Downgrade(request) => Ok(self.set_downgrade(request, changes)),
             Verb::Limits(_) => unreachable!("limits have a model of their own"),
+            Verb::RaiseRevision(_) => unreachable!("no model test makes the revision jump"),
             Verb::Auth(change) => self.change_auth(caller, change, mark.index, changes),
             Verb::Login(login) => self.log_in(login, mark.index, changes),
             Verb::DigestBase(_) => Ok(self.begin_digest(mark.index, changes)),

@@ -110,6 +110,7 @@ fn verb(verb: &Verb) -> String {
             format!("login {user} {}", login.password_index)
         }
         Verb::DigestBase(_) => "digest_base".to_owned(),
+        Verb::RaiseRevision(raise) => format!("raise_revision {}", raise.to),
     }
 }
 

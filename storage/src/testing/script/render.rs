@@ -236,6 +236,7 @@ fn change_text(change: &StateChange) -> String {
         StateChange::Auth => "change auth".to_owned(),
         StateChange::LoggedIn(index) => format!("change logged in by entry {index}"),
         StateChange::Compacted(revision) => format!("change compacted {revision}"),
+        StateChange::Raised(revision) => format!("change raised {revision}"),
     }
 }
 

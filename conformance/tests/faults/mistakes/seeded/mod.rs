@@ -80,14 +80,12 @@ async fn clone_majority(site: &mut Site, spared: usize) {
     (0..site.cluster.size()).for_each(|nth| site.cluster.spawn(nth));
     site.assert_serving_only(spared).await;
     for (member, (clone, data)) in copies.into_iter().zip(clones) {
+        wait::until("one of the two exits", START_LIMIT, || {
+            (clone.has_ended() || site.cluster.member(member).has_ended()).then_some(())
+        });
         let original_runs = catches_up(site, member);
-        if original_runs {
-            wait::until("the clone exits", START_LIMIT, || {
-                clone.has_ended().then_some(())
-            });
-        }
         drop(clone);
-        // A clone that has voted first has taken the member's place, as after a move.
+        // A clone that has voted first, or has the longer log, has taken the member's place, as after a move.
         if !original_runs {
             site.take_data(member);
             site.put_data(member, &data);

@@ -47,6 +47,13 @@ impl World {
         found.unwrap_or_else(|| panic!("a timeline began without a cause: {range:?}"))
     }
 
+    pub fn draw_revision(&mut self, range: &Range) -> i64 {
+        let bounds = range.from_revision..=range.to_revision;
+        let revisions = self.history_of(range).revisions(bounds);
+        let drawn = revisions.choose(&mut self.random);
+        *drawn.unwrap_or_else(|| panic!("the cluster never had {range:?}"))
+    }
+
     /// Returns the printed revision, and the printed flags that name the state.
     pub fn run_restore(&mut self, flags: &str) -> Result<(i64, String), String> {
         self.trace.push(format!("restore {flags}"));
@@ -110,8 +117,8 @@ impl World {
 
     /// A revision may be refused, but never comes from an abandoned branch.
     pub async fn check_any_revision(&mut self) {
-        let newest = self.state().revision;
-        let revision = self.random.random_range(1..=newest);
+        let revisions = self.history().revisions(1..=i64::MAX);
+        let revision = *revisions.choose(&mut self.random).expect("there are some");
         if let Ok(state) = self
             .restore(&format!(
                 "--timeline {} --at-revision {revision}",
@@ -134,9 +141,7 @@ impl World {
     }
 
     async fn check_revision(&mut self, range: &Range) {
-        let revision = self
-            .random
-            .random_range(range.from_revision..=range.to_revision);
+        let revision = self.draw_revision(range);
         let flags = format!("--timeline {} --at-revision {revision}", range.timeline);
         let state = self.restore(&flags).await.expect("the revision is listed");
         assert_eq!(state.revision, revision);

@@ -4,13 +4,13 @@
 
 use super::model::State;
 use super::world::{World, plan, poll};
-use crate::archive::status::cluster_status;
+use crate::archive::{LIMIT, status::cluster_status};
 use rand::{RngExt as _, seq::IndexedRandom as _};
 use std::ffi::CString;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, mem};
-use sternpost_conformance::backup_tool::BackupTool;
+use sternpost_conformance::{backup_tool::BackupTool, wait};
 
 impl World {
     pub async fn kill(&mut self) {
@@ -90,11 +90,18 @@ impl World {
         self.settle().await;
         self.cluster.kill_all();
         self.cluster.restore_data(&copy);
-        self.members = 1;
+        // A forced member that was alone before begins a timeline, and notices nothing.
+        let jumps = mem::replace(&mut self.members, 1) > 1 || variables.is_empty();
         self.cluster
             .set_environment(0, [self.variables.clone(), variables].concat());
         self.start();
         self.cluster.set_environment(0, self.variables.clone());
+        let seen = self.state().revision;
+        wait::until_async("the revision jumps", LIMIT, || async {
+            let state = State::read(self.client.clone()).await.ok()?;
+            (!jumps || state.compact_revision > seen).then_some(())
+        })
+        .await;
         self.begin_history(shared).await;
         self.check_latest().await;
     }
@@ -104,9 +111,7 @@ impl World {
         self.lose_cluster();
         let ranges = self.ranges();
         let range = ranges.choose(&mut self.random).expect("there are backups");
-        let revision = self
-            .random
-            .random_range(range.from_revision..=range.to_revision);
+        let revision = self.draw_revision(range);
         let mut choice = format!("--timeline {} --at-revision {revision}", range.timeline);
         for nth in 0..self.members {
             let flags = format!(

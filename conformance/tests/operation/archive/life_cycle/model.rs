@@ -1,6 +1,7 @@
 //! The states that the clusters have had.
 
 use chrono::{DateTime, Utc};
+use std::ops::RangeInclusive;
 use sternpost_conformance::client::Client;
 use sternpost_proto::{authpb, etcdserverpb as pb};
 
@@ -23,7 +24,7 @@ pub struct State {
 #[derive(Clone, Debug)]
 pub struct Record {
     pub state: State,
-    /// A log index with this state; `None` if the state belongs to an ancestor.
+    /// A log index with this state; `None` if it is unknown, or belongs to an ancestor.
     pub index: Option<u64>,
     /// The state didn't exist before this time.
     pub not_before: DateTime<Utc>,
@@ -52,6 +53,33 @@ impl History {
                 same_revision.collect::<Vec<_>>()
             )
         })
+    }
+
+    /// The revisions between two bounds, without those that a jump has skipped.
+    pub fn revisions(&self, bounds: RangeInclusive<i64>) -> Vec<i64> {
+        let all = self.records.iter().map(|it| it.state.revision);
+        let mut inside = Vec::from_iter(all.filter(|it| bounds.contains(it)));
+        inside.dedup();
+        inside
+    }
+
+    /// Adds a state. The first write after a restore follows a jump, whose state no read can see.
+    pub fn push(&mut self, record: Record) {
+        if let Some(last) = self.records.last()
+            && record.state.revision > last.state.revision + 1
+            && record.state.keys != last.state.keys
+        {
+            let state = State {
+                revision: record.state.revision - 1,
+                ..last.state.clone()
+            };
+            self.records.push(Record {
+                state,
+                index: None,
+                ..record
+            });
+        }
+        self.records.push(record);
     }
 
     /// The last state with a revision.

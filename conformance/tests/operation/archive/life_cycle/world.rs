@@ -133,7 +133,7 @@ impl World {
             Some((state, Some(status.into_inner().raft_applied_index - 1)))
         };
         let (state, index) = wait::until_async("the cluster answers", LIMIT, read).await;
-        self.history_mut().records.push(Record {
+        self.history_mut().push(Record {
             state,
             index,
             not_before,

@@ -36,6 +36,8 @@ fn archive(history: History) -> Candidate {
 fn unreached(term: u64, index: u64) -> [UnreachedLog; 1] {
     [UnreachedLog {
         name: "log".to_owned(),
+        directory: 0,
+        has_writes: true,
         cluster_id: 0,
         end: LogMark { term, index },
     }]
@@ -59,7 +61,6 @@ fn planned(all: &[Candidate], logs: &[UnreachedLog], goal: Goal) -> String {
     let doubts = plan.doubts.iter().map(|it| match it {
         Doubt::Unreached(log, count) => format!("; {count} entries of {}", log.name),
         Doubt::Replaced(it, count) => format!("; {count} writes of {}", it.name),
-        Doubt::Compacted(it) => format!("; keep {}", it.name),
     });
     outcome + &String::from_iter(doubts)
 }
@@ -150,5 +151,22 @@ fn the_last_write_before_a_fork_is_never_dropped_in_silence() {
     ] {
         note_majorities(&mut all);
         assert_eq!(planned(&all, &[], Goal::StartCluster), expected);
+    }
+}
+
+#[test]
+fn the_unreached_log_of_another_cluster_stops_a_restore_if_it_has_writes() {
+    let all = [intact(1, log(&[9, 9], 2))];
+    for has_writes in [false, true] {
+        let [log] = unreached(1, 1);
+        let logs = [UnreachedLog {
+            cluster_id: 5,
+            has_writes,
+            ..log
+        }];
+        assert_eq!(
+            plan(&all, &logs, Goal::Restore).leaves_out_a_log(),
+            has_writes
+        );
     }
 }
