@@ -124,6 +124,8 @@ impl Subject {
             Err(_) => SanType::DnsName(name.as_str().try_into().expect("a name is ASCII")),
         });
         params.subject_alt_names = names.collect();
+        // Python refuses a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         params.extended_key_usages = self.uses.clone();
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.not_before = date_time_ymd(SINCE, 1, 1);
