@@ -217,11 +217,16 @@ impl Target {
             into.display()
         );
         steps::warn(&plan);
-        // The last full backup may be from before the cluster grew.
+        // The last full backup may be from before the cluster grew, or before its voters had started.
+        let voters = |all: &Members| {
+            all.iter()
+                .filter(|it| !it.1.is_learner && !it.1.name.is_empty())
+                .count()
+        };
         let listing = sources
             .candidates
             .iter()
-            .filter(|it| it.members.len() > members.len());
+            .filter(|it| voters(&it.members) > voters(&members));
         let listing = listing.filter(|_| matches!(newest.base, Base::Backups(_)));
         if let Some(listing) = listing.max_by_key(|it| it.history.last.revision) {
             members.clone_from(&listing.members);

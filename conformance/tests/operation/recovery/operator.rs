@@ -45,9 +45,12 @@ impl Site {
     /// Follows printed steps, and returns the hosts that it has started. Of several histories, it
     /// takes the first.
     pub fn follow(&mut self, printed: &str) -> Vec<usize> {
-        let (_, steps) = printed
-            .split_once("\n\n")
-            .unwrap_or_else(|| panic!("no steps in {printed}"));
+        let Some((_, steps)) = printed.split_once("\n\n") else {
+            // Like etcdutl, the restore of a single member's snapshot only names its result.
+            assert_eq!(self.members.len(), 1, "no steps in {printed}");
+            let dir = printed.split_whitespace().next_back().unwrap_or_default();
+            return self.follow(&format!("\n\nThe restored member\n  start m0 on {dir}"));
+        };
         let is_restored = steps.starts_with("The restored member");
         let mut started = Vec::new();
         for line in steps.lines() {
