@@ -49,7 +49,10 @@ impl Site {
             // Like etcdutl, the restore of a single member's snapshot only names its result.
             assert_eq!(self.members.len(), 1, "no steps in {printed}");
             let dir = printed.split_whitespace().next_back().unwrap_or_default();
-            return self.follow(&format!("\n\nThe restored member\n  start m0 on {dir}"));
+            let started = self.follow(&format!("\n\nThe restored member\n  start m0 on {dir}"));
+            // It also keeps the file's alarms.
+            self.script("etcdctl alarm disarm");
+            return started;
         };
         let is_restored = steps.starts_with("The restored member");
         let mut started = Vec::new();

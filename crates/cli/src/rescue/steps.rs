@@ -174,9 +174,8 @@ pub fn command(
 /// The flags for a restore into a new directory, under the name of a former member.
 fn suggested_flags(sources: &Sources, newest: &Candidate) -> String {
     let owners = [newest].into_iter().chain(&sources.candidates);
-    let members = owners
-        .filter_map(Candidate::member)
-        .chain(newest.voters().map(|it| &it.1));
+    let voters = owners.clone().flat_map(Candidate::voters).map(|it| &it.1);
+    let members = owners.filter_map(Candidate::member).chain(voters);
     let name = members.map(|it| &*it.name).find(|it| !it.is_empty());
     let name = name.unwrap_or("default");
     let now = Utc::now().format("%Y%m%d-%H%M%S%3f");
