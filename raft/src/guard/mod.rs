@@ -36,7 +36,7 @@ pub use self::{
 
 use crate::{
     status::FaultReporter,
-    types::{Acknowledged, Identity, LogId},
+    types::{Acknowledged, Identity},
     wal::LogStore,
 };
 use parking_lot::Mutex;
@@ -117,17 +117,10 @@ impl Guard {
         history::has_writes_missing_from(&self.history(), theirs)
     }
 
-    /// Whether an earlier run has found that this data is an older copy, and the cluster may lack
-    /// what this member had acknowledged. Ask once the member has caught up.
+    /// Whether an earlier run has found that this data is an older copy. The member can't tell which
+    /// writes are lost with it: the voters that remember its acknowledgements may lack later ones.
     pub fn was_rolled_back(&self) -> bool {
-        let terms = self.parts.reads.view().terms();
-        let is_applied = |entry: LogId| {
-            let mut spans = terms.iter().filter(|it| it.term == entry.leader_id.term);
-            spans.any(|it| entry.index <= it.last)
-        };
-        self.permit
-            .forgotten()
-            .is_some_and(|it| !it.last.is_some_and(is_applied))
+        self.permit.had_earlier_refusal()
     }
 
     /// Stops a removed member that would otherwise retire writes that its remover lacks.

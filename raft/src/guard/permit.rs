@@ -6,9 +6,12 @@
 //! `consensus::startup_check` asks them. Until then, votes and acknowledgements wait here.
 
 use super::Refusal;
-use crate::types::{Acknowledged, LogId};
+use crate::types::LogId;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 use tokio::sync::{Notify, watch};
 
 /// The progress of the startup check.
@@ -34,8 +37,8 @@ pub(crate) struct ConsensusPermit {
     ahead: Mutex<BTreeMap<u64, LogId>>,
     /// Set while the data is marked as an older copy by an earlier run.
     earlier_refusal: Mutex<Option<Refusal>>,
-    /// What that mark says the member has acknowledged. It stays set after the mark is removed.
-    forgotten: Mutex<Option<Acknowledged>>,
+    /// Stays set after that mark is removed.
+    had_earlier_refusal: AtomicBool,
     /// Notified by a leader's heartbeat, which itself waits for the permission.
     leader_called: Notify,
 }
@@ -47,14 +50,12 @@ impl ConsensusPermit {
     }
 
     pub(crate) fn set_earlier_refusal(&self, refusal: Option<Refusal>) {
-        if let Some(Refusal::OlderCopy { acknowledged, .. }) = refusal {
-            *self.forgotten.lock() = Some(acknowledged);
-        }
+        self.had_earlier_refusal.store(refusal.is_some(), Relaxed);
         *self.earlier_refusal.lock() = refusal;
     }
 
-    pub(super) fn forgotten(&self) -> Option<Acknowledged> {
-        *self.forgotten.lock()
+    pub(super) fn had_earlier_refusal(&self) -> bool {
+        self.had_earlier_refusal.load(Relaxed)
     }
 
     pub(super) fn note_leader(&self) {

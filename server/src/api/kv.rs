@@ -85,6 +85,11 @@ async fn range(
     charges.wait(member, CALL_COST).await?;
     let started = Instant::now();
     let ranged = reader.encoded_range(&actor, request).await;
+    // The alarm may be newer than the last periodic check.
+    if (member.node.reads().view()).is_diverged(member.identity.member_id) {
+        member.shedding.set(Some(Unfit::Diverged));
+        member.shedding.check()?;
+    }
     let buffers = record_duration(member, RequestKind::Range, started, ranged)?;
     member.metrics.mvcc.range_total.inc();
     charges.settle(|| buffers.iter().map(Bytes::len).sum());

@@ -212,27 +212,3 @@ fn a_forced_start_that_has_changed_nothing_leaves_the_next_start_alone() {
     site.assert_keys(1);
     assert!(site.revision < RAISED as i64);
 }
-
-#[test]
-fn one_reverted_member_makes_no_jump_if_the_cluster_has_its_writes() {
-    let mut site = Site::new(3);
-    site.start_all();
-    site.write(0);
-    let (copy, nth) = (site.hosts.path("before"), (site.leader() + 1) % 3);
-    site.read(nth);
-    site.hosts.copy_volume(nth, &copy);
-    for _ in 0..2 {
-        site.write(0);
-        site.assert_keys(nth);
-    }
-    site.hosts.put_volume(nth, &copy);
-    site.start(nth, "new");
-    poll("the member notices", || {
-        site.hosts.log(nth).contains("holds an older copy")
-    });
-    site.members.clone().for_each(|nth| site.hosts.kill(nth));
-    site.start_all();
-    site.assert_keys(nth);
-    (0..3).for_each(|_| site.write(nth));
-    assert!(site.revision < RAISED as i64);
-}
