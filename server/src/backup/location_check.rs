@@ -2,7 +2,7 @@
 //! states of this cluster.
 
 use super::{increments, own_hosts, session::BackupSession};
-use crate::cluster;
+use crate::{cluster, member::Member};
 use anyhow::anyhow;
 use std::{collections::BTreeMap, time::Duration};
 use sternpost_backup::{Catalog, Name, Repository, Timeline};
@@ -102,6 +102,19 @@ impl LocationCheck {
     }
 }
 
+/// Asks for the jump when it is dropped. The jump must follow the new timeline, which ends the session
+/// and so may cancel the check.
+struct Rollback<'a> {
+    member: &'a Member,
+    highest: i64,
+}
+
+impl Drop for Rollback<'_> {
+    fn drop(&mut self) {
+        self.member.rolled_back.send_replace(self.highest);
+    }
+}
+
 /// Lists the files of the session's timeline. If a cluster at other hosts has written them, or if
 /// one has a state that this cluster never had, the cluster runs on a copy of the data. Then this
 /// begins a new timeline and ends the session.
@@ -112,7 +125,7 @@ pub async fn own_timeline(
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
     let member = &session.context.reader.member;
-    let mut is_rolled_back = false;
+    let mut _rollback = None;
     if timeline.was_taken_at(&own_hosts(&member.config)) == Some(false) {
         tracing::warn!(
             timeline = timeline.id,
@@ -120,7 +133,8 @@ pub async fn own_timeline(
         );
     } else if let Some(foreign) = foreign_file(session, repository, &timeline).await? {
         tracing::warn!(file = %foreign, "the backups contain changes that this cluster doesn't have: beginning a new timeline");
-        is_rolled_back = true;
+        let highest = timeline.names().map(|it| it.revision).max().unwrap_or(0);
+        _rollback = Some(Rollback { member, highest });
     } else {
         notice_forced_rollback(session, &catalog);
         return Ok(timeline);
@@ -138,10 +152,6 @@ pub async fn own_timeline(
     )
     .await;
     begun.map_err(|error| anyhow!("{}", error.text()))?;
-    if is_rolled_back {
-        let highest = timeline.names().map(|it| it.revision).max();
-        member.rolled_back.send_replace(highest.unwrap_or(0));
-    }
     session.ended.cancel();
     Err(anyhow!("the cluster has begun a new timeline"))
 }
