@@ -100,6 +100,9 @@ pub fn etcd_database(member: &Path) -> PathBuf {
 pub enum Marker {
     /// The data lacks entries that its member had acknowledged.
     OlderCopy,
+    /// The cluster was rolled back, and its revision has not jumped yet. The text is the highest
+    /// revision that is known to be lost, or 0.
+    RolledBack,
     /// The member was removed, or replaces itself.
     Retired,
     /// A recovery with a raised revision is requested and not finished.
@@ -119,6 +122,7 @@ impl Marker {
     pub fn path(self, member: &Path) -> PathBuf {
         member.join(match self {
             Self::OlderCopy => "acknowledged",
+            Self::RolledBack => "rolled-back",
             Self::Retired => "retired",
             Self::Recover => "recover",
             Self::Takeover => "handover",

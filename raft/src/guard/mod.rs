@@ -117,12 +117,6 @@ impl Guard {
         history::has_writes_missing_from(&self.history(), theirs)
     }
 
-    /// Whether an earlier run has found that this data is an older copy. The member can't tell which
-    /// writes are lost with it: the voters that remember its acknowledgements may lack later ones.
-    pub fn was_rolled_back(&self) -> bool {
-        self.permit.had_earlier_refusal()
-    }
-
     /// Stops a removed member that would otherwise retire writes that its remover lacks.
     pub fn stop_instead_of_retiring(&self) {
         self.stop(Refusal::RemoverLacksWrites);
@@ -145,7 +139,7 @@ impl Guard {
         if !self.permit.take_earlier_refusal() {
             return;
         }
-        match self.parts.place.accept() {
+        match self.parts.place.accept_rollback() {
             Ok(()) => tracing::warn!(
                 "startup check: this member was rolled back, and continues with the newest data that any voter has"
             ),

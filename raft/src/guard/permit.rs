@@ -8,10 +8,7 @@
 use super::Refusal;
 use crate::types::LogId;
 use parking_lot::Mutex;
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::collections::BTreeMap;
 use tokio::sync::{Notify, watch};
 
 /// The progress of the startup check.
@@ -37,8 +34,6 @@ pub(crate) struct ConsensusPermit {
     ahead: Mutex<BTreeMap<u64, LogId>>,
     /// Set while the data is marked as an older copy by an earlier run.
     earlier_refusal: Mutex<Option<Refusal>>,
-    /// Stays set after that mark is removed.
-    had_earlier_refusal: AtomicBool,
     /// Notified by a leader's heartbeat, which itself waits for the permission.
     leader_called: Notify,
 }
@@ -50,12 +45,7 @@ impl ConsensusPermit {
     }
 
     pub(crate) fn set_earlier_refusal(&self, refusal: Option<Refusal>) {
-        self.had_earlier_refusal.store(refusal.is_some(), Relaxed);
         *self.earlier_refusal.lock() = refusal;
-    }
-
-    pub(super) fn had_earlier_refusal(&self) -> bool {
-        self.had_earlier_refusal.load(Relaxed)
     }
 
     pub(super) fn note_leader(&self) {

@@ -2,9 +2,9 @@
 //! states of this cluster.
 
 use super::{increments, own_hosts, session::BackupSession};
-use crate::{cluster, member::Member};
+use crate::cluster::{self, Rollback};
 use anyhow::anyhow;
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 use sternpost_backup::{Catalog, Name, Repository, Timeline};
 use sternpost_storage::{
     StatePoint,
@@ -102,19 +102,6 @@ impl LocationCheck {
     }
 }
 
-/// Asks for the jump when it is dropped. The jump must follow the new timeline, which ends the session
-/// and so may cancel the check.
-struct Rollback<'a> {
-    member: &'a Member,
-    highest: i64,
-}
-
-impl Drop for Rollback<'_> {
-    fn drop(&mut self) {
-        self.member.rolled_back.send_replace(self.highest);
-    }
-}
-
 /// Lists the files of the session's timeline. If a cluster at other hosts has written them, or if
 /// one has a state that this cluster never had, the cluster runs on a copy of the data. Then this
 /// begins a new timeline and ends the session.
@@ -125,6 +112,7 @@ pub async fn own_timeline(
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
     let member = &session.context.reader.member;
+    // The jump must follow the new timeline, because it could hide the difference.
     let mut _rollback = None;
     if timeline.was_taken_at(&own_hosts(&member.config)) == Some(false) {
         tracing::warn!(
@@ -133,10 +121,9 @@ pub async fn own_timeline(
         );
     } else if let Some(foreign) = foreign_file(session, repository, &timeline).await? {
         tracing::warn!(file = %foreign, "the backups contain changes that this cluster doesn't have: beginning a new timeline");
-        let highest = timeline.names().map(|it| it.revision).max().unwrap_or(0);
-        _rollback = Some(Rollback { member, highest });
+        _rollback = Some(Rollback::record(member, highest_revision(&timeline))?);
     } else {
-        notice_forced_rollback(session, &catalog);
+        notice_forced_rollback(session, &catalog)?;
         return Ok(timeline);
     }
     let journal = member.node.reads().journal();
@@ -158,22 +145,23 @@ pub async fn own_timeline(
 
 /// `--force-new-cluster` begins a timeline of its own. On an older copy of the only voter, just the
 /// backups of the parent timeline show that revisions are lost.
-fn notice_forced_rollback(session: &BackupSession<'_>, catalog: &Catalog) {
+fn notice_forced_rollback(session: &BackupSession<'_>, catalog: &Catalog) -> io::Result<()> {
     let member = &session.context.reader.member;
     let is_forced =
         member.config.force_new_cluster && member.config.sternpost_raise_revision.is_none();
     let ([own, parent, ..], true) = (&session.lineage[..], is_forced) else {
-        return;
+        return Ok(());
     };
-    let names = catalog
-        .get(parent.timeline)
-        .into_iter()
-        .flat_map(Timeline::names);
-    let highest = names.map(|it| it.revision).max().unwrap_or(0);
+    let highest = catalog.get(parent.timeline).map_or(0, highest_revision);
     // After the jump, all of the parent's revisions are compacted.
     if highest > own.parent_revision && member.node.reads().view().compact_revision() <= highest {
-        member.rolled_back.send_replace(highest);
+        Rollback::record(member, highest)?;
     }
+    Ok(())
+}
+
+fn highest_revision(timeline: &Timeline) -> i64 {
+    timeline.names().map(|it| it.revision).max().unwrap_or(0)
 }
 
 /// A file of the timeline with a state that this cluster never had.

@@ -1,10 +1,14 @@
 //! Raises the revision and the term of a running cluster whose history has had a break
 //! (docs/adr/0047). `write::propose` does that for a restored store that can wait for its first write.
 
-use crate::{error::ApiError, write::propose::Proposer};
-use std::{sync::Arc, time::Duration};
+use crate::{error::ApiError, member::Member, write::propose::Proposer};
+use std::{io, sync::Arc, time::Duration};
 use sternpost_proto::{etcdserverpb::RangeRequest, internal::DueJump};
-use sternpost_storage::{ReadView, feature_level::JUMPS};
+use sternpost_storage::{
+    ReadView,
+    feature_level::JUMPS,
+    layout::{self, Marker},
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -40,32 +44,58 @@ fn is_of_kubernetes(view: &ReadView) -> bool {
         .any(has)
 }
 
-/// Follows the rollbacks that this member notices, until the server stops.
+/// A rollback that is recorded on disk, so that the jump survives a restart. The jump begins when this
+/// is dropped, also by a task that is cancelled.
+pub struct Rollback<'a>(&'a Member);
+
+impl<'a> Rollback<'a> {
+    /// `highest` is the highest revision that is known to be lost.
+    pub fn record(member: &'a Member, highest: i64) -> io::Result<Self> {
+        let dir = layout::member(&member.config.data_dir);
+        Marker::RolledBack.write(&dir, &format!("{highest}\n"))?;
+        Ok(Self(member))
+    }
+}
+
+impl Drop for Rollback<'_> {
+    fn drop(&mut self) {
+        self.0.rolled_back.notify_one();
+    }
+}
+
+/// Follows the rollbacks that this member has recorded, until the server stops.
 pub async fn run(proposer: Arc<Proposer>, published: CancellationToken) {
-    let member = &proposer.member;
-    let mut noticed = member.rolled_back.subscribe();
     published.cancelled().await;
-    if member.node.endpoint().guard().was_rolled_back() {
-        noticed.mark_changed();
-    }
-    while noticed.changed().await.is_ok() {
-        wait_for_level(&proposer).await;
-        let jump = DueJump {
-            known_revision: *noticed.borrow_and_update(),
-            compacts: true,
-        };
-        while proposer.jump(0, jump).await.is_err() {
-            sleep(RETRY_INTERVAL).await;
+    loop {
+        if let Err(error) = jump_if_rolled_back(&proposer).await {
+            tracing::error!(%error, "can't read or remove member/rolled-back; the next start tries again");
         }
-        member.node.raise_term().await;
+        proposer.member.rolled_back.notified().await;
     }
+}
+
+async fn jump_if_rolled_back(proposer: &Proposer) -> io::Result<()> {
+    let dir = layout::member(&proposer.member.config.data_dir);
+    let Some(text) = Marker::RolledBack.read(&dir)? else {
+        return Ok(());
+    };
+    wait_for_level(proposer).await;
+    let jump = DueJump {
+        known_revision: text.trim().parse().unwrap_or(0),
+        compacts: true,
+    };
+    while proposer.jump(0, jump).await.is_err() {
+        sleep(RETRY_INTERVAL).await;
+    }
+    proposer.member.node.raise_term().await;
+    Marker::RolledBack.remove(&dir)
 }
 
 async fn wait_for_level(proposer: &Proposer) {
     let can_jump = || proposer.member.node.reads().view().feature_level() >= JUMPS;
     if !can_jump() {
         tracing::warn!(
-            "the cluster was rolled back, and repeats revisions because its feature level is below {JUMPS}: restart all clients that watch or cache"
+            "the cluster was rolled back, and repeats revisions until it has feature level {JUMPS}: restart all clients that watch or cache, or finish the upgrade"
         );
     }
     while !can_jump() {

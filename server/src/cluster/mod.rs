@@ -42,7 +42,7 @@ mod timeline;
 mod version;
 
 pub use backup_duty::BackupDuty;
-pub use breaks::run as follow_rollbacks;
+pub use breaks::{Rollback, run as follow_rollbacks};
 pub use callback::Callbacks;
 pub use change::{Change, Membership};
 pub use consistency::{ConsistencyChecker, run as compare};

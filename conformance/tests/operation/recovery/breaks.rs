@@ -212,3 +212,39 @@ fn a_forced_start_that_has_changed_nothing_leaves_the_next_start_alone() {
     site.assert_keys(1);
     assert!(site.revision < RAISED as i64);
 }
+
+#[test]
+fn the_jump_after_a_rollback_survives_a_restart() {
+    const KEEP: &str = "--sternpost-keep-feature-level";
+    let mut site = Site::new(1);
+    // A cluster from etcd begins at the first level, at which it can't jump.
+    site.etcd.push(0);
+    site.start_all();
+    site.write(0);
+    site.hosts.stop(0);
+    site.etcd.clear();
+    site.take_backups();
+    site.flags.push(KEEP.to_owned());
+    site.start_all();
+    site.read(0);
+    let copy = site.hosts.path("before");
+    site.hosts.copy_volume(0, &copy);
+    site.write(0);
+    site.hosts.wait_archived(0..1, site.revision);
+    site.hosts.kill(0);
+    site.hosts.put_volume(0, &copy);
+    site.start_all();
+    poll("the member notices", || {
+        site.hosts.log(0).contains("was rolled back, and repeats")
+    });
+    site.hosts.kill(0);
+    site.flags.retain(|it| it != KEEP);
+    site.start_all();
+    poll("the revision jumps", || {
+        site.header(0).revision > RAISED as i64
+    });
+    site.assert_compacted(0, site.revision);
+    poll("the jump is done", || {
+        site.shell("test -e volume0/member/rolled-back").code == 1
+    });
+}
