@@ -1,7 +1,6 @@
 //! The KV service: ranges, puts, deletes, transactions, compactions.
 
 use super::{generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate};
-use crate::member::Unfit;
 use crate::{
     actor::Actor,
     admission::{CALL_COST, Charges},
@@ -76,7 +75,7 @@ async fn range(
 ) -> Result<Reply<pb::RangeResponse>, Status> {
     let Services { member, reader, .. } = &*services;
     reader.check_learner(&request)?;
-    if !request.serializable || member.shedding.reason() == Some(Unfit::Diverged) {
+    if !request.serializable {
         member.shedding.check()?;
     }
     validate::range(&request)?;
@@ -85,11 +84,6 @@ async fn range(
     charges.wait(member, CALL_COST).await?;
     let started = Instant::now();
     let ranged = reader.encoded_range(&actor, request).await;
-    // The alarm may be newer than the last periodic check.
-    if (member.node.reads().view()).is_diverged(member.identity.member_id) {
-        member.shedding.set(Some(Unfit::Diverged));
-        member.shedding.check()?;
-    }
     let buffers = record_duration(member, RequestKind::Range, started, ranged)?;
     member.metrics.mvcc.range_total.inc();
     charges.settle(|| buffers.iter().map(Bytes::len).sum());

@@ -22,7 +22,7 @@ pub use pool::{ReadClass, ReadPool};
 use crate::{
     actor::{Actor, Principal},
     error::ApiError,
-    member::Member,
+    member::{Member, Unfit},
 };
 use std::{sync::Arc, time::Duration};
 use sternpost_metrics::AdmissionEvent;
@@ -121,6 +121,17 @@ impl Reader {
         error.into()
     }
 
+    /// The newest view, unless the CORRUPT alarm in it says that its data is wrong. That alarm may be
+    /// newer than the last periodic check.
+    fn trusted_view(&self) -> Result<Arc<ReadView>, ApiError> {
+        let view = self.member.node.reads().view();
+        if view.is_diverged(self.member.identity.member_id) {
+            self.member.shedding.set(Some(Unfit::Diverged));
+            return Err(ApiError::UseAnotherMember);
+        }
+        Ok(view)
+    }
+
     /// Rejects linearizable reads on a learner, which only serves serializable ones.
     pub fn check_learner(&self, request: &pb::RangeRequest) -> Result<(), ApiError> {
         if !request.serializable && self.member.role.is_learner() {
@@ -154,7 +165,7 @@ impl Reader {
         if !request.serializable {
             self.read_index().await?;
         }
-        let view = self.member.node.reads().view();
+        let view = self.trusted_view()?;
         let weight = range_weight(&view, &request);
         let observe: Observe = |metrics, is_ok, duration| {
             metrics.server.range_duration.observe(is_ok, duration);
@@ -179,7 +190,7 @@ impl Reader {
         if !is_serializable(&request) {
             self.read_index().await?;
         }
-        let view = self.member.node.reads().view();
+        let view = self.trusted_view()?;
         let weight = txn_weight(&view, &request);
         let key = ranges(&request)
             .next()

@@ -110,7 +110,7 @@ impl Streams {
         if !request.serializable {
             reader.read_index().await?;
         }
-        let reads = reader.member.node.reads().clone();
+        let opener = reader.clone();
         // Counting keys at an old revision may be slow.
         let class = match request.revision > 0 {
             true => ReadClass::Long,
@@ -121,7 +121,7 @@ impl Streams {
             Flow::of(&reader.member, actor, &request.key),
         );
         let opened = move || -> Result<_, ApiError> {
-            let view = reads.view();
+            let view = opener.trusted_view()?;
             may_range(&principal, &view, &request)?;
             Ok((view.cursor(&request)?, view.revision()))
         };

@@ -54,11 +54,11 @@ pub use router::Router;
 pub use slow::SlowCallLog;
 pub use waiting::waiting_calls;
 
-use crate::member::Unfit;
 use crate::{
     actor::{Actor, Client, Connection},
     audit::{Audit, AuditContext},
     error::ApiError,
+    member::Unfit,
 };
 use bytes::Bytes;
 use call::{Call, RequestContext};
