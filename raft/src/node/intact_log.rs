@@ -92,16 +92,10 @@ impl IntactLog {
 
     /// The feature level that the first command after the entry `index` names.
     pub fn level_after(&self, index: u64) -> Option<u32> {
-        let later = self.0.ids().filter(|it| it.index > index);
-        let commands = later.filter_map(|id| Some((id.index, command_of(&self.0.entry(id)?)?)));
-        Some(
-            commands
-                .min_by_key(|it| it.0)?
-                .1
-                .header
-                .as_ref()?
-                .feature_level,
-        )
+        let later = Vec::from_iter(self.0.ids().take_while(|it| it.index > index));
+        let mut oldest_first = later.into_iter().rev();
+        let first = oldest_first.find_map(|id| command_of(&self.0.entry(id)?))?;
+        Some(first.header.as_ref()?.feature_level)
     }
 
     /// Whether this log, up to the end of a store, has the store's last put and then only puts that
