@@ -9,10 +9,6 @@ pub enum DeprecatedFlag {
     Gate(&'static str),
     /// It has no effect.
     Ignored,
-    /// The flag is ignored if it is set to the value stored here, which leaves its feature off. Any
-    /// other value is a startup error, because ignoring that value would make the member join or
-    /// create the wrong cluster.
-    Refused(&'static str),
 }
 
 const RENAMED: [(&str, &str); 19] = [
@@ -101,8 +97,9 @@ const GATES: [(&str, &str); 5] = [
     ),
 ];
 
-/// Refused flags, each with the value that leaves the feature off.
-const REFUSED: [(&str, &str); 2] = [("discovery", ""), ("proxy", "off")];
+/// The flags of etcd's v2 bootstrap, each with the value that leaves it off. A member without data
+/// must not ignore any other value, because it would found a cluster of its own.
+const V2_BOOTSTRAP: [(&str, &str); 2] = [("discovery", ""), ("proxy", "off")];
 
 const IGNORED: [&str; 29] = [
     "experimental-txn-mode-write-with-shared-buffer",
@@ -164,10 +161,14 @@ pub fn find(name: &str) -> Option<DeprecatedFlag> {
     if let Some(gate) = in_table(&GATES) {
         return Some(DeprecatedFlag::Gate(gate));
     }
-    if let Some(off_value) = in_table(&REFUSED) {
-        return Some(DeprecatedFlag::Refused(off_value));
-    }
-    IGNORED.contains(&name).then_some(DeprecatedFlag::Ignored)
+    let is_ignored = IGNORED.contains(&name) || in_table(&V2_BOOTSTRAP).is_some();
+    is_ignored.then_some(DeprecatedFlag::Ignored)
+}
+
+/// Returns `name` if this value of the flag turns on v2 discovery or the v2 proxy.
+pub fn v2_bootstrap(name: &str, value: &str) -> Option<&'static str> {
+    let (flag, off_value) = V2_BOOTSTRAP.into_iter().find(|(flag, _)| *flag == name)?;
+    (!value.is_empty() && value != off_value).then_some(flag)
 }
 
 /// Whether a deprecated flag can be given without a value.

@@ -88,7 +88,7 @@ fn in_file(deprecated_flag: &DeprecatedFlag) -> FileFormat {
     match deprecated_flag {
         DeprecatedFlag::Renamed(new) => flag(new).map_or(FileFormat::Plain, |flag| flag.in_file),
         DeprecatedFlag::Gate(_) => FileFormat::Switch,
-        DeprecatedFlag::Ignored | DeprecatedFlag::Refused(_) => FileFormat::Plain,
+        DeprecatedFlag::Ignored => FileFormat::Plain,
     }
 }
 

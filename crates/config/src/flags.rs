@@ -148,6 +148,8 @@ macro_rules! flags {
                 #[doc = $help]
                 pub $field: $type,
             )+)+
+            /// The result of [`Config::v2_bootstrap_setting`].
+            pub v2_bootstrap: Option<&'static str>,
         }
 
         impl Config {
@@ -158,6 +160,7 @@ macro_rules! flags {
                     $($(
                         $field: <$format as Format>::parse($default).expect("a default is a valid value"),
                     )+)+
+                    v2_bootstrap: None,
                 }
             }
 

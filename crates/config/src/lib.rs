@@ -91,6 +91,13 @@ impl Config {
             .collect()
     }
 
+    /// `discovery` or `proxy`, if a variable or the config file turns on that feature of etcd's v2
+    /// bootstrap. On the command line, [`load`] refuses these flags.
+    #[must_use]
+    pub fn v2_bootstrap_setting(&self) -> Option<&'static str> {
+        self.v2_bootstrap
+    }
+
     /// Fills in the defaults that depend on other flags.
     fn derive(&mut self) {
         if self.warning_unary_request_duration.is_zero() {

@@ -170,8 +170,7 @@ fn scan(arguments: &[String]) -> Result<BTreeMap<String, String>, EarlyExit> {
                 .ok_or_else(|| EarlyExit::Usage(format!("flag needs an argument: -{name}")))?
                 .clone(),
         };
-        if matches!(deprecated::find(name), Some(DeprecatedFlag::Refused(off_value)) if value != off_value)
-        {
+        if deprecated::v2_bootstrap(name, &value).is_some() {
             return Err(unknown_flag(name));
         }
         values.insert(name.to_owned(), value);
@@ -299,9 +298,9 @@ impl SettingsReader {
                 self.gates.push(format!("{gate}={value}"));
                 return Ok(());
             }
-            // A `Refused` flag is an error on the command line. As in etcd, setting it through an
-            // environment variable causes only a warning.
-            Some(DeprecatedFlag::Ignored | DeprecatedFlag::Refused(_)) => {
+            Some(DeprecatedFlag::Ignored) => {
+                let earlier = self.config.v2_bootstrap;
+                self.config.v2_bootstrap = earlier.or(deprecated::v2_bootstrap(name, value));
                 self.notices.push(ConfigMessage::new(format!(
                     "--{name} is ignored: etcd 3.7 has no such flag"
                 )));

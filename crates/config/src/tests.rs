@@ -436,6 +436,26 @@ fn removed_discovery_and_proxy_flags_are_refused() {
 }
 
 #[test]
+fn v2_bootstrap_in_a_variable_or_a_file_is_remembered() {
+    for (name, value, expected) in [
+        ("discovery", "http://10.0.0.9:1/token", Some("discovery")),
+        ("proxy", "on", Some("proxy")),
+        ("proxy", "off", None),
+        ("proxy", "", None),
+        ("discovery-proxy", "http://10.0.0.9:1", None),
+    ] {
+        let variable = format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
+        let by_variable = given("", &[(variable.as_str(), value)]).unwrap().config;
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        writeln!(file, "{name}: '{value}'").unwrap();
+        let by_file = config(&format!("--config-file={}", file.path().display()));
+        for config in [by_variable, by_file] {
+            assert_eq!(config.v2_bootstrap_setting(), expected, "{name}={value}");
+        }
+    }
+}
+
+#[test]
 fn empty_values_keep_the_defaults() {
     let config = config(
         "--discovery-srv= --initial-cluster=default=http://localhost:2380 --listen-client-urls= \
