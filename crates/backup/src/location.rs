@@ -74,8 +74,13 @@ pub enum Location {
 }
 
 impl Location {
-    /// Parses a URL. Errors don't quote it, because it may contain a password by mistake.
+    /// Parses a URL, without the white space around it. Errors don't quote the URL, because it may
+    /// contain a password by mistake.
     pub fn parse(url: &str) -> anyhow::Result<Self> {
+        let url = url.trim();
+        if url.contains(char::is_control) {
+            bail!("the URL contains a line end or another control character: use {FORMS}");
+        }
         let Some((scheme, rest)) = url.split_once("://") else {
             return match url {
                 "" => Err(anyhow!("the URL is empty: use {FORMS}")),
@@ -177,9 +182,7 @@ impl Location {
 /// Whether a text without `://` was meant as a URL, such as `s3:/bucket`. Taken as a directory, it
 /// would put the backups on the member's own disk.
 fn is_mistyped(text: &str) -> bool {
-    let mut starts = [":", "//"]
-        .into_iter()
-        .filter_map(|it| text.trim().split_once(it));
+    let mut starts = [":", "//"].into_iter().filter_map(|it| text.split_once(it));
     starts.any(|(scheme, _)| ["file", "s3", "gs", "az"].contains(&&*scheme.to_lowercase()))
 }
 
@@ -201,6 +204,7 @@ mod tests {
             ("file:///backups", Location::Directory("/backups".into())),
             ("s3://b", bucket(Provider::S3, "b", "")),
             ("s3://b/a/c/", bucket(Provider::S3, "b", "a/c")),
+            ("s3://b/a\r\n", bucket(Provider::S3, "b", "a")),
             ("gs://b/a", bucket(Provider::Google, "b", "a")),
             ("az://b/a", bucket(Provider::Azure, "b", "a")),
         ] {
@@ -210,6 +214,7 @@ mod tests {
             "",
             "file://host/backups",
             "s3:///folder",
+            "s3://b/a\n/c",
             "s3:/b/a",
             "S3:b",
             "gs//b/a",

@@ -1,5 +1,5 @@
-//! Recognises backup directories that are probably not what the operator meant. They are never
-//! refused, because a backup in the wrong place is better than none.
+//! Recognises backup directories that are not what the operator meant. A member refuses to start
+//! with a misspelt one. Any other mistake causes only a warning, because the directory may be right.
 
 use crate::Location;
 use std::{os::unix::fs::MetadataExt as _, path::Path};
@@ -34,38 +34,48 @@ pub enum Mistake {
 }
 
 impl Location {
-    /// A mistake that the text alone shows.
+    /// A mistake that shows that the text doesn't name the intended directory.
     #[must_use]
     pub fn misspelling(&self) -> Option<Mistake> {
         let Self::Directory(path) = self else {
             return None;
         };
-        // Only the name of a hidden Windows share ends in a dollar sign.
-        let has_variable = path
-            .split('/')
-            .any(|it| it.trim_end_matches('$').contains('$'));
-        if has_variable || path.starts_with(['~', '"', '\'']) {
-            return Some(Mistake::Unexpanded);
-        }
-        let has_host = path.split('/').next().is_some_and(|it| it.contains(':'));
-        (has_host || path.starts_with(r"\\")).then_some(Mistake::Share)
+        misspelling(path).filter(|_| !is_confirmed(Path::new(path)))
     }
 
-    /// A mistake in the location of a member with this data directory. Blocks if a volume hangs.
+    /// A likely mistake in the location of a member with this data directory. Blocks if a volume
+    /// hangs.
     #[must_use]
     pub fn mistake(&self, data_dir: &Path) -> Option<Mistake> {
         let path = match self {
             Self::Directory(path) => Path::new(path),
             Self::Bucket { .. } => return None,
         };
-        if path.join(CONFIRMATION).exists() {
+        if is_confirmed(path) {
             return None;
         }
+        if path.is_relative() {
+            return Some(Mistake::Relative);
+        }
         let own = [device(data_dir), device(Path::new("/"))];
-        self.misspelling()
-            .or(path.is_relative().then_some(Mistake::Relative))
-            .or(own.contains(&device(path)).then_some(Mistake::OwnDisk))
+        own.contains(&device(path)).then_some(Mistake::OwnDisk)
     }
+}
+
+fn misspelling(path: &str) -> Option<Mistake> {
+    // Only the name of a hidden Windows share ends in a dollar sign.
+    let has_variable = path
+        .split('/')
+        .any(|it| it.trim_end_matches('$').contains('$'));
+    if has_variable || path.starts_with(['~', '"', '\'']) {
+        return Some(Mistake::Unexpanded);
+    }
+    let has_host = path.split('/').next().is_some_and(|it| it.contains(':'));
+    (has_host || path.starts_with(r"\\")).then_some(Mistake::Share)
+}
+
+fn is_confirmed(directory: &Path) -> bool {
+    directory.join(CONFIRMATION).exists()
 }
 
 /// The file system in which a directory is, or would be created.
@@ -81,7 +91,10 @@ mod tests {
     #[test]
     fn likely_mistakes_are_told_from_volumes_and_buckets() {
         let dir = tempfile::tempdir().unwrap();
-        let mistake = |url: &str| Location::parse(url).unwrap().mistake(dir.path());
+        let mistake = |url: &str| {
+            let location = Location::parse(url).unwrap();
+            location.misspelling().or(location.mistake(dir.path()))
+        };
         // `/proc` stands in for a mounted volume.
         for (url, expected) in [
             ("~/bk", Some(Mistake::Unexpanded)),
@@ -97,9 +110,13 @@ mod tests {
         ] {
             assert_eq!(mistake(url), expected, "{url}");
         }
-        let local = dir.path().to_str().unwrap();
-        assert_eq!(mistake(local), Some(Mistake::OwnDisk));
-        std::fs::write(dir.path().join(CONFIRMATION), "").unwrap();
-        assert_eq!(mistake(local), None);
+        for (name, expected) in [("a", Mistake::OwnDisk), ("a$b", Mistake::Unexpanded)] {
+            let local = dir.path().join(name);
+            let url = local.to_str().unwrap();
+            assert_eq!(mistake(url), Some(expected));
+            std::fs::create_dir(&local).unwrap();
+            std::fs::write(local.join(CONFIRMATION), "").unwrap();
+            assert_eq!(mistake(url), None);
+        }
     }
 }

@@ -34,6 +34,9 @@ impl BackupPlan {
         }
         let location = Location::parse(url);
         let mut location = location.map_err(|error| anyhow!("--sternpost-backup-url: {error}"))?;
+        if let Some(mistake) = location.misspelling() {
+            bail!("--sternpost-backup-url: it {mistake}");
+        }
         if let Location::Bucket { options, .. } = &mut location {
             let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
             options.endpoint = given(&config.sternpost_backup_s3_endpoint);
@@ -44,25 +47,17 @@ impl BackupPlan {
         if config.sternpost_backup_retention == 0 {
             bail!("--sternpost-backup-retention: at least one backup must be kept");
         }
-        let period = Retention::parse_period(&config.sternpost_backup_keep_for);
-        let period = period.map_err(|error| anyhow!("--sternpost-backup-keep-for: {error}"))?;
         let recipients = Recipients::parse(&config.sternpost_backup_recipients);
         let recipients =
             recipients.map_err(|error| anyhow!("--sternpost-backup-recipients: {error}"))?;
         let interval = config.sternpost_backup_archive_interval;
-        // A number without a unit in a config file counts nanoseconds, as in etcd.
-        if !interval.is_zero() && interval < Duration::from_millis(1) {
-            bail!(
-                "--sternpost-backup-archive-interval: {interval:?} is too short: write a unit, such as 30s"
-            );
-        }
         let bandwidth = config.sternpost_backup_bandwidth;
         Ok(Some(Self {
             location,
             schedule,
             retention: Retention {
                 count: config.sternpost_backup_retention,
-                period,
+                period: config.sternpost_backup_keep_for.unwrap_or_default(),
                 counts_manual: false,
             },
             archive_every: Some(interval).filter(|interval| !interval.is_zero()),
@@ -97,9 +92,7 @@ mod tests {
         );
         type Change = fn(&mut Config);
         let wrong: [(&str, Change); 5] = [
-            ("archive-interval", |it| {
-                it.sternpost_backup_archive_interval = Duration::from_nanos(30)
-            }),
+            ("url", |it| it.sternpost_backup_url = "nas:/etcd".to_owned()),
             ("url", |it| it.sternpost_backup_url = "ftp://x/y".to_owned()),
             ("schedule", |it| {
                 it.sternpost_backup_schedule = "12h".to_owned()

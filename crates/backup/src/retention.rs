@@ -2,7 +2,6 @@
 
 use crate::{Backup, Reason, Timeline};
 use std::time::Duration;
-use sternpost_config::parse_duration;
 
 /// An upload that is still incomplete after this long is considered interrupted.
 pub const UPLOAD_SECS_MAX: i64 = 24 * 3600;
@@ -22,18 +21,6 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Parses a period such as `7d`, `36h` or `1d12h`. The empty text is no period.
-    pub fn parse_period(text: &str) -> Result<Duration, &'static str> {
-        let (days, rest) = text.split_once('d').unwrap_or(("0", text));
-        let rest = parse_duration(if rest.is_empty() { "0" } else { rest });
-        match (days.parse::<u16>(), rest) {
-            (Ok(days), Ok(rest)) if !text.contains('-') => {
-                Ok(Duration::from_secs(u64::from(days) * 24 * 3600) + rest)
-            }
-            _ => Err("expected a period such as 7d or 36h"),
-        }
-    }
-
     /// The files to delete at the time `now_secs`: the full backups first.
     pub(crate) fn expired(self, timeline: &Timeline, now_secs: i64) -> Vec<Backup> {
         let fulls = self.ordered_fulls(timeline);

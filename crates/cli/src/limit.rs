@@ -11,8 +11,7 @@ use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::Value;
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _, time::Duration};
-use sternpost_backup::Retention;
-use sternpost_config::parse_bytes;
+use sternpost_config::{parse_bytes, parse_period};
 use sternpost_inspect::rules::{kind_name, resolve};
 use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{
@@ -142,7 +141,7 @@ enum Layer {
 }
 
 fn lifetime(text: &str) -> Result<Duration, &'static str> {
-    match Retention::parse_period(text)? {
+    match parse_period(text)? {
         Duration::ZERO => Err(
             "the rule would expire at once: omit --for to keep it forever, or end a rule with `limit remove`",
         ),
@@ -170,8 +169,20 @@ impl Target {
     }
 }
 
+/// Refuses a name that has a stray space or line end, because its rule would match no client.
+/// `limit remove` accepts such names, so that existing rules can be removed.
+fn check_client(client: &str) -> Result<(), Failure> {
+    match client.split_once(':') {
+        Some((_, name)) if name != name.trim() => Err(Failure::Arguments(format!(
+            "--client: the name {name:?} begins or ends with a space or a line end: remove that character"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 impl Set {
-    fn request(&self) -> ChangeLimitsRequest {
+    fn request(&self) -> Result<ChangeLimitsRequest, Failure> {
+        check_client(self.target.client.as_deref().unwrap_or_default())?;
         let limits = [
             self.writes,
             self.read_bytes,
@@ -185,11 +196,11 @@ impl Set {
                 ..self.target.rule(kind)
             })
         });
-        ChangeLimitsRequest {
+        Ok(ChangeLimitsRequest {
             set: rules.collect(),
             lifetime_millis: self.lifetime.map_or(0, |it| it.as_millis().max(1) as u64),
             ..ChangeLimitsRequest::default()
-        }
+        })
     }
 }
 
@@ -226,7 +237,7 @@ impl LimitCommand {
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         print::check(form)?;
         let (flags, mut change) = match self {
-            Self::Set(set) => (&set.cluster, Some(set.request())),
+            Self::Set(set) => (&set.cluster, Some(set.request()?)),
             Self::List(list) => (&list.cluster, None),
             Self::Remove(remove) => (&remove.cluster, Some(remove.request())),
         };
@@ -298,4 +309,19 @@ fn fields(rule: &LimitRule, limits: &LimitsResponse) -> Vec<Field> {
             secs.into(),
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_a_stray_space_or_line_end_is_refused() {
+        for client in ["user: ann", "user:ann\r", "cert:api\n"] {
+            assert!(check_client(client).is_err(), "{client:?}");
+        }
+        for client in ["user:ann", "cert:Ann Lee", "::1", "unix", ""] {
+            assert_eq!(check_client(client), Ok(()), "{client}");
+        }
+    }
 }

@@ -23,11 +23,6 @@ impl SettingsReader {
         let text = std::fs::read(path)
             .map_err(|error| late(format!("open {path}: {}", io_error_text(&error))))?;
         let tree = yaml::read(&text).map_err(|error| late(format!("{path}: {error}")))?;
-        self.notices.push(ConfigMessage::with(
-            "Loaded server configuration file; other command line flags and environment variables are ignored",
-            "path",
-            path,
-        ));
         for flag in FLAGS.iter() {
             let Some(key) = &flag.yaml else { continue };
             let is_kept =
@@ -168,12 +163,11 @@ fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
         (Value::String(text), FileFormat::Switch) => Some(switch(text).to_owned()),
         (Value::String(text), _) => Some(text.clone()),
         (Value::Number(number), FileFormat::Number) => Some(format_integer(number)),
-        (Value::Number(number), FileFormat::Nanoseconds) => {
+        (Value::Number(number), FileFormat::Nanoseconds { min }) => {
             let number = format_integer(number);
-            // A bare number is a count of nanoseconds, and must be an integer. A fractional number
-            // gets no unit here, so that the duration parser rejects it.
-            let unit = if number.contains('.') { "" } else { "ns" };
-            Some(number + unit)
+            // Any other number gets no unit here, so the duration's parser rejects it, unless it is 0.
+            let is_nanos = number.parse::<i64>().is_ok_and(|nanos| nanos >= min);
+            Some(number + if is_nanos { "ns" } else { "" })
         }
         (other, _) => Some(other.to_string()),
     }
@@ -245,6 +239,19 @@ mod tests {
         assert_eq!(config.heartbeat_interval, Duration::from_millis(200));
         assert!(!config.pre_vote && config.unsafe_no_fsync);
         assert!(config.feature_gates.enabled("InitialCorruptCheck"));
+    }
+
+    #[test]
+    fn our_durations_count_only_large_numbers_as_nanoseconds() {
+        let settle_time = |number: &str| {
+            let config = read(&format!("sternpost-mixed-settle-time: {number}"));
+            config.map(|it| it.sternpost_mixed_settle_time.as_secs())
+        };
+        assert_eq!((settle_time("6e10"), settle_time("0")), (Ok(60), Ok(0)));
+        for number in ["86400", "604800000", "-6e10"] {
+            let refused = settle_time(number).unwrap_err();
+            assert!(refused.contains("with its unit"), "{refused}");
+        }
     }
 
     #[test]

@@ -110,6 +110,11 @@ impl Flag {
     }
 }
 
+/// Whether etcd lacks the flag of this name, so that etcd's rules don't bind it.
+pub fn is_own(name: &str) -> bool {
+    name.starts_with("sternpost-") || name.starts_with("audit-log")
+}
+
 /// An invalid value of a flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadValue {
@@ -286,7 +291,7 @@ flags! {
     /// This member's priority for becoming the leader, which may be negative. The leader hands over to a healthy voter whose priority is higher than its own. Not in etcd.
     sternpost_leader_priority: i64 as Int = "0" => Supported;
     /// How long this member ignores leader priorities after `etcdctl move-leader` has made it the leader. Not in etcd.
-    sternpost_move_leader_hold: Duration as GoDuration = "5m0s" => Supported;
+    sternpost_move_leader_hold: Duration as Period = "5m0s" => Supported;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Supported;
     /// Token of the new cluster in the discovery service.
@@ -472,7 +477,7 @@ flags! {
     /// After a switch from etcd, stay in mixed mode, so that members can still go back to etcd. It is enough to set this flag on one member. Not in etcd.
     sternpost_keep_mixed: bool as Bool = "false" => Supported;
     /// End mixed mode once all members have run Sternpost for this long. After that, the cluster accepts no etcd members. Not in etcd.
-    sternpost_mixed_settle_time: Duration as GoDuration = "10m0s" => Supported;
+    sternpost_mixed_settle_time: Duration as Period = "10m0s" => Supported;
     /// After an upgrade, don't raise the cluster's feature level, so that you can still go back to the previous version. It is enough to set this flag on one member. Not in etcd.
     sternpost_keep_feature_level: bool as Bool = "false" => Supported;
     /// Audit log file: one line per call, with caller, address, request and result. Not in etcd.
@@ -492,9 +497,9 @@ flags! {
     /// Number of scheduled full backups to keep.
     sternpost_backup_retention: usize as Size = "5" => Supported;
     /// How far back a restore must be possible, such as 7d or 36h. The backups needed for that are kept even if they exceed --sternpost-backup-retention.
-    sternpost_backup_keep_for: String as Text = "" => Supported;
+    sternpost_backup_keep_for: Option<Duration> as Optional<Period> = "" => Supported;
     /// Interval at which new changes are archived, so that you can restore a state between two full backups. 0 turns archiving off.
-    sternpost_backup_archive_interval: Duration as GoDuration = "10s" => Supported;
+    sternpost_backup_archive_interval: Duration as Period = "10s" => Supported;
     /// Compress full backups with zstd. To use such a backup with etcd's etcdutl, first decompress it with `zstd -d`.
     sternpost_backup_compress: bool as Bool = "false" => Supported;
     /// Encrypt backups in the age format, for these public keys (age1...).
@@ -512,7 +517,7 @@ flags! {
     /// Turn this member, with its data, into a new cluster of one member.
     force_new_cluster: bool as Bool = "false" => Supported;
     /// Whether --force-new-cluster continues at a revision and a term above any that clients have seen, and compacts the history. Watchers, including Kubernetes, then list their keys again instead of keeping stale data. By default it does if it removes another voter. Not in etcd.
-    sternpost_raise_revision: Option<bool> as OptionalBool = "" => Supported;
+    sternpost_raise_revision: Option<bool> as Optional<Bool> = "" => Supported;
     /// Never sync to disk. A power failure can then lose acknowledged writes.
     unsafe_no_fsync: bool as Bool = "false" => Supported;
 }

@@ -11,7 +11,7 @@ const USAGE: &str = "\
 Usage:
   sternpost [flags]                 start a server; without flags it stores its data in
                                     default.etcd and serves clients on http://localhost:2379
-  sternpost --config-file <file>    start a server configured only by a YAML or JSON file
+  sternpost --config-file <file>    start a server configured by a YAML or JSON file
   sternpost --check-config [flags]  check flags, variables, config file and certificates without
                                     starting a server; the exit code is 0 if they are valid
   sternpost --version               print the versions
@@ -21,8 +21,8 @@ Usage:
 There are three ways to set an option:
   --data-dir=/var/lib/etcd          a flag; a single dash, or a space instead of =, also works
   ETCD_DATA_DIR=/var/lib/etcd       an environment variable; setting the flag too is an error
-  data-dir: /var/lib/etcd           a key in the config file, which replaces all flags and
-                                    variables; write durations in nanoseconds
+  data-dir: /var/lib/etcd           a key in the config file, which replaces etcd's flags and
+                                    variables; --sternpost-* and --audit-log* still apply
 
 To start the first member of a three-member cluster (the others differ in name and addresses):
   sternpost --name=m1 --data-dir=/var/lib/etcd \\

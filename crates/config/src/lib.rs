@@ -46,6 +46,7 @@ pub use urls::{Scheme, Url, join as join_urls};
 pub use values::{
     AutoCompactionMode, ClusterState, Compression, ConsoleMode, IfBackupsExist, LogFormat,
     LogLevel, MetricsLevel, Retention, ValueError, duration as parse_duration,
+    period as parse_period,
 };
 
 use std::{

@@ -1,13 +1,14 @@
-//! Reads the settings from the command line and the environment. If a config file is given, the
-//! settings come from that file instead.
+//! Reads the settings from the command line, the environment and the config file.
 //!
-//! As in etcd, a setting that is given both as a flag and as a variable is an error.
+//! As in etcd, a setting that is given both as a flag and as a variable is an error, and a config
+//! file replaces etcd's flags and variables. Our own flags and variables apply beside the file, and
+//! must not contradict it.
 
 use super::{
     authority::redact,
     check,
     deprecated::{self, DeprecatedFlag},
-    flags::{Config, FLAGS, Flag, Status},
+    flags::{BadValue, Config, FLAGS, Flag, Status, is_own},
     help,
     notice::{ConfigMessage, invalid_config},
     suggest,
@@ -53,6 +54,7 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
     let mut reader = SettingsReader {
         config: Config::bare(),
         given: BTreeSet::new(),
+        in_file: BTreeSet::new(),
         notices: Vec::new(),
         gates: Vec::new(),
         has_empty_compaction_mode: false,
@@ -68,13 +70,13 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
     let file = [line.get("config-file"), variable.map(|(_, value)| value)]
         .into_iter()
         .flatten()
-        .find(|path| !path.is_empty());
+        .find(|path| !path.is_empty())
+        .cloned();
+    line.remove("config-file");
     let is_file = file.is_some();
     let read = match file {
-        Some(path) => reader.file(path),
-        None => reader
-            .line(line)
-            .and_then(|()| reader.environment(environment).map_err(FlagError::Invalid)),
+        Some(path) => reader.file_and_own_settings(&path, line, environment),
+        None => reader.line_and_environment(line, environment),
     };
     reader.settle_compaction(is_file);
     let values = read.and_then(|()| {
@@ -205,6 +207,8 @@ pub(super) struct SettingsReader {
     config: Config,
     /// The flags that were set explicitly.
     pub(super) given: BTreeSet<String>,
+    /// The flags that the config file has set, once it has been read.
+    in_file: BTreeSet<String>,
     pub(super) notices: Vec<ConfigMessage>,
     /// Feature gates set through deprecated flags, as `Name=true`.
     gates: Vec<String>,
@@ -212,6 +216,39 @@ pub(super) struct SettingsReader {
 }
 
 impl SettingsReader {
+    /// Reads the config file, then our own flags and variables. A warning names etcd's, which have
+    /// no effect.
+    fn file_and_own_settings(
+        &mut self,
+        path: &str,
+        mut line: BTreeMap<String, String>,
+        environment: &[(String, String)],
+    ) -> Result<(), FlagError> {
+        self.file(path)?;
+        self.in_file.clone_from(&self.given);
+        let ignored = ignored_beside_file(&line, environment).join(", ");
+        if !ignored.is_empty() {
+            self.notices.push(ConfigMessage::with(
+                format!("the configuration file replaces etcd's flags and variables, so these have no effect: {ignored}"),
+                "path",
+                path,
+            ));
+        }
+        line.retain(|name, _| is_own(name));
+        let mut variables = environment.to_vec();
+        variables.retain(|(variable, _)| as_flag(variable).is_some_and(|name| is_own(&name)));
+        self.line_and_environment(line, &variables)
+    }
+
+    fn line_and_environment(
+        &mut self,
+        line: BTreeMap<String, String>,
+        environment: &[(String, String)],
+    ) -> Result<(), FlagError> {
+        self.line(line)?;
+        self.environment(environment).map_err(FlagError::Invalid)
+    }
+
     fn line(&mut self, line: BTreeMap<String, String>) -> Result<(), FlagError> {
         for (name, value) in line {
             self.set(&name, &value).map_err(|bad| {
@@ -231,7 +268,7 @@ impl SettingsReader {
     }
 
     fn environment(&mut self, environment: &[(String, String)]) -> Result<(), ConfigMessage> {
-        let on_line = self.given.clone();
+        let on_line = &self.given - &self.in_file;
         for (variable, value) in environment
             .iter()
             .filter(|(name, _)| name.starts_with("ETCD_"))
@@ -280,10 +317,10 @@ impl SettingsReader {
 
     /// Sets a flag from any source. If the flag is deprecated, sets its successor and adds a
     /// warning.
-    pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), super::flags::BadValue> {
+    pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), BadValue> {
         match deprecated::find(name) {
             Some(DeprecatedFlag::Renamed(new)) => {
-                let why = match name.starts_with("sternpost-") {
+                let why = match is_own(name) {
                     true => "has a new name",
                     false => "was removed in etcd 3.7",
                 };
@@ -315,13 +352,27 @@ impl SettingsReader {
         // As in etcd, an empty value of these flags leaves the default unchanged.
         let is_kept = name.ends_with("-urls") || name == "auth-token";
         if !(value.is_empty() && is_kept) {
-            let Some(set) = self.config.set(name, value) else {
-                return Ok(());
-            };
-            set?;
+            self.assign(name, value)?;
         }
         self.given.insert(name.to_owned());
         self.warn(name);
+        Ok(())
+    }
+
+    /// Stores the value of a flag in the table.
+    fn assign(&mut self, name: &str, value: &str) -> Result<(), BadValue> {
+        // Secrets, YAML's block scalars and files from Windows add line ends. etcd keeps them, and
+        // so must its flags here: a trimmed `--data-dir` would name another directory.
+        let value = if is_own(name) { value.trim() } else { value };
+        let from_file = self.in_file.contains(name).then(|| self.config.clone());
+        self.config.set(name, value).transpose()?;
+        if from_file.is_some_and(|config| config != self.config) {
+            return Err(BadValue {
+                why: "the config file has another value for this setting: remove one of the two"
+                    .to_owned(),
+                late: true,
+            });
+        }
         Ok(())
     }
 
@@ -358,6 +409,21 @@ impl SettingsReader {
     }
 }
 
+/// The names of etcd's flags and variables that are set. Their values may be secret.
+fn ignored_beside_file(
+    line: &BTreeMap<String, String>,
+    environment: &[(String, String)],
+) -> Vec<String> {
+    let flags = line.keys().filter(|name| !is_own(name));
+    let variables = environment.iter().filter(|(variable, value)| {
+        !value.is_empty() && name_of(variable).is_some_and(|name| !is_own(&name))
+    });
+    flags
+        .map(|name| format!("--{name}"))
+        .chain(variables.map(|(variable, _)| variable.clone()))
+        .collect()
+}
+
 /// Returns the known variable that is most similar to `variable`. Returns `None` if `variable` is
 /// itself known, which happens when the caller warns about a variable with an empty value.
 fn suggest_variable(variable: &str) -> Option<String> {
@@ -368,13 +434,16 @@ fn suggest_variable(variable: &str) -> Option<String> {
 
 /// The flag that a variable sets; `None` for an unknown variable.
 fn name_of(variable: &str) -> Option<String> {
-    let name = variable
-        .strip_prefix("ETCD_")?
-        .to_lowercase()
-        .replace('_', "-");
+    let name = as_flag(variable)?;
     let known = FLAGS
         .iter()
         .any(|flag| flag.name == name && flag.variable() == variable)
         || deprecated::find(&name).is_some();
     known.then_some(name)
+}
+
+/// Spells the name of an `ETCD_` variable as that of a flag, which need not exist.
+fn as_flag(variable: &str) -> Option<String> {
+    let name = variable.strip_prefix("ETCD_")?;
+    Some(name.to_lowercase().replace('_', "-"))
 }

@@ -1,6 +1,8 @@
 //! Parsing of command line, variables and config file. Expected errors are those of etcd 3.7.5, as
 //! observed on a running server.
 
+mod every_source;
+
 use super::{flags::FLAGS, sources::Loaded, *};
 use std::io::Write as _;
 
@@ -512,7 +514,7 @@ fn initial_cluster_uses_the_advertised_address() {
 }
 
 #[test]
-fn a_file_replaces_flags_and_variables() {
+fn a_file_replaces_etcds_flags_and_variables() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(
         file,

@@ -3,7 +3,7 @@
 //! rules.
 
 use super::urls::Url;
-use std::{path::PathBuf, time::Duration};
+use std::{marker::PhantomData, path::PathBuf, time::Duration};
 
 /// A type of flag value: how it is written, and what it is parsed into.
 pub trait Format {
@@ -29,8 +29,11 @@ pub enum FileFormat {
     Number,
     /// A boolean, including YAML's alternative spellings such as `yes` and `off`.
     Switch,
-    /// A whole number of nanoseconds.
-    Nanoseconds,
+    /// A duration with a unit, or a whole number of nanoseconds.
+    Nanoseconds {
+        /// A smaller number needs a unit.
+        min: i64,
+    },
 }
 
 /// Why the value of a flag is invalid.
@@ -91,14 +94,14 @@ impl Format for Bool {
     }
 }
 
-/// A boolean whose default depends on the situation; empty for that default.
-pub struct OptionalBool;
-impl Format for OptionalBool {
-    type Value = Option<bool>;
-    const PLACEHOLDER: &'static str = Bool::PLACEHOLDER;
-    const IN_FILE: FileFormat = FileFormat::Switch;
-    fn parse(text: &str) -> Result<Option<bool>, ValueError> {
-        (!text.is_empty()).then(|| Bool::parse(text)).transpose()
+/// A value of the format `F`; empty for none.
+pub struct Optional<F>(PhantomData<F>);
+impl<F: Format> Format for Optional<F> {
+    type Value = Option<F::Value>;
+    const PLACEHOLDER: &'static str = F::PLACEHOLDER;
+    const IN_FILE: FileFormat = F::IN_FILE;
+    fn parse(text: &str) -> Result<Self::Value, ValueError> {
+        (!text.is_empty()).then(|| F::parse(text)).transpose()
     }
 }
 
@@ -187,7 +190,7 @@ pub struct GoDuration;
 impl Format for GoDuration {
     type Value = Duration;
     const PLACEHOLDER: &'static str = "duration";
-    const IN_FILE: FileFormat = FileFormat::Nanoseconds;
+    const IN_FILE: FileFormat = FileFormat::Nanoseconds { min: i64::MIN };
     fn parse(text: &str) -> Result<Duration, ValueError> {
         duration(text)
     }
@@ -255,6 +258,33 @@ pub fn duration(text: &str) -> Result<Duration, ValueError> {
         return Err("value out of range".into());
     }
     Ok(Duration::from_nanos(nanos.round() as u64))
+}
+
+/// The duration of a flag that etcd lacks; see [`period`].
+pub struct Period;
+impl Format for Period {
+    type Value = Duration;
+    const PLACEHOLDER: &'static str = GoDuration::PLACEHOLDER;
+    // Numbers from a billion up can only be nanoseconds. A smaller one, such as 86400, was meant in
+    // another unit.
+    const IN_FILE: FileFormat = FileFormat::Nanoseconds { min: 1_000_000_000 };
+    fn parse(text: &str) -> Result<Duration, ValueError> {
+        Ok(period(text)?)
+    }
+}
+
+/// Parses a duration that is not negative and may begin with days: `30s`, `7d` or `1d12h`.
+pub fn period(text: &str) -> Result<Duration, &'static str> {
+    let (days, rest) = match text.split_once('d') {
+        Some((days, "")) => (days, "0"),
+        split => split.unwrap_or(("0", text)),
+    };
+    match (days.parse::<u16>(), duration(rest)) {
+        (Ok(days), Ok(rest)) if !text.contains('-') => {
+            Ok(Duration::from_secs(u64::from(days) * 24 * 3600) + rest)
+        }
+        _ => Err("write a duration with its unit and without a minus sign, such as 30s, 36h or 7d"),
+    }
 }
 
 /// Comma-separated strings; empty for none.
@@ -496,6 +526,17 @@ mod tests {
             "", "5", "-", "--1s", "-+1s", "-1", "1x", "s", ".", "1s2", "9999999h",
         ] {
             assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_period_has_a_unit_and_is_not_negative() {
+        for (text, hours) in [("0", 0), ("36h", 36), ("7d", 168), ("1d12h", 36)] {
+            let expected = Duration::from_secs(hours * 3600);
+            assert_eq!(period(text), Ok(expected), "{text}");
+        }
+        for wrong in ["", "7", "d", "-1h", "1d-1h", "1w", "1d1d"] {
+            assert!(period(wrong).is_err(), "{wrong}");
         }
     }
 

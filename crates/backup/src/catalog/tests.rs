@@ -76,7 +76,7 @@ impl Files {
     }
 
     fn expired(&self, count: usize, period: &str, today: i64) -> Vec<u64> {
-        let period = Retention::parse_period(period).unwrap();
+        let period = sternpost_config::parse_period(period).unwrap();
         let retention = Retention {
             count,
             period,
@@ -177,7 +177,7 @@ async fn either_format_may_be_the_newest_during_an_upgrade() {
     files.full(&[1], 10, 3, Reason::Schedule);
     assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (1, 10));
     assert_eq!(files.find(day(2)).await.unwrap(), (1, 0));
-    assert_eq!(files.expired(1, "", 9), [0]);
+    assert_eq!(files.expired(1, "0", 9), [0]);
     files.1.complete.push(old(15, 4));
     assert_eq!(files.find(RestoreGoal::Latest).await.unwrap(), (1, 0));
 }
@@ -191,13 +191,10 @@ fn only_scheduled_backups_use_up_the_retention() {
     }
     files.full(&[1], 50, 7, Reason::Repair);
     files.full(&[1], 60, 7, Reason::Manual);
-    assert_eq!(files.expired(2, "", 8), [10, 20, 15, 25]);
+    assert_eq!(files.expired(2, "0", 8), [10, 20, 15, 25]);
     assert_eq!(files.expired(2, "1h", 8), [10, 20, 15, 25]);
     assert_eq!(files.expired(1, "4d12h", 8), [10, 15]);
-    assert!(files.expired(5, "", 8).is_empty() && files.expired(1, "7d", 8).is_empty());
-    for wrong in ["7", "d", "-1h", "1w", "1d1d"] {
-        assert!(Retention::parse_period(wrong).is_err(), "{wrong}");
-    }
+    assert!(files.expired(5, "0", 8).is_empty() && files.expired(1, "7d", 8).is_empty());
 }
 
 #[test]
@@ -206,7 +203,7 @@ fn the_newest_state_survives_pruning_after_a_rollback_or_a_downgrade() {
     for (index, day) in [(10, 1), (30, 2), (20, 3)] {
         files.full(&[1], index, day, Reason::Schedule);
     }
-    assert_eq!(files.expired(1, "", 9), [10]);
+    assert_eq!(files.expired(1, "0", 9), [10]);
     let mut old = Backup {
         name: Name::full(5, 0),
         ..file(0, 0, 0)
@@ -217,7 +214,7 @@ fn the_newest_state_survives_pruning_after_a_rollback_or_a_downgrade() {
         ..Name::full(40, 4 * DAY_SECS)
     };
     files.1.increments.push(old);
-    assert!(files.expired(1, "", 9).is_empty());
+    assert!(files.expired(1, "0", 9).is_empty());
 }
 
 #[test]

@@ -7,6 +7,7 @@ use chrono::Utc;
 use clap::Args;
 use std::time::Duration;
 use sternpost_backup::{Full, Keys, Retention, Timeline};
+use sternpost_config::parse_period;
 
 /// Delete old backups and interrupted uploads
 ///
@@ -36,7 +37,7 @@ pub struct Prune {
 
 /// An unset shell variable must not delete all but one backup.
 fn period(text: &str) -> Result<Duration, &'static str> {
-    Some(Retention::parse_period(text)?)
+    Some(parse_period(text)?)
         .filter(|it| !it.is_zero())
         .ok_or("the period is empty")
 }

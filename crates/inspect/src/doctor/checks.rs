@@ -61,7 +61,7 @@ checks! {
         ("A change has waited to be archived for more than three times `--sternpost-backup-archive-interval`."),
         "Check that the object store works, and that --sternpost-backup-bandwidth is high enough.";
     BackupLocation: warning "backup-location",
-        ("The backup directory is probably a mistake. Its path is relative or contains an unexpanded variable, or it shares a file system with the data directory or with `/`."),
+        ("The backup directory is probably a mistake. Its path is relative, or it shares a file system with the data directory or with `/`."),
         "Mount the backup volume, or correct --sternpost-backup-url as the member's log says. If the directory is right, create the file .sternpost-local in it.";
     BackupsFail: critical "backups-fail",
         ("The backup store returns errors."),
