@@ -14,7 +14,7 @@ const MERGE: &str = "<<";
 
 /// Parses a file. The error contains the line number.
 pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
-    let text = decode(bytes)?;
+    let text = sternpost_text::decode(bytes).map_err(|error| error.to_string())?;
     // Later documents are not parsed, so errors in them don't matter.
     let document = serde_yaml_ng::Deserializer::from_str(&text).next();
     let tree = document.map_or(Ok(Tree(Value::Null)), Tree::deserialize);
@@ -23,24 +23,6 @@ pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
         Value::Null => Ok(Map::new()),
         _ => Err("it must be a mapping of keys to values, such as `name: m1`".to_owned()),
     }
-}
-
-/// Decodes UTF-8 or UTF-16. Editors on Windows may save a file as UTF-16, or as UTF-8 with a byte
-/// order mark.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (units, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = units.iter().map(|pair| unit(*pair)).collect();
-        let text = String::from_utf16(&units).ok();
-        text.filter(|_| rest.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => str::from_utf8(rest).ok().map(str::to_owned),
-        _ => str::from_utf8(bytes).ok().map(str::to_owned),
-    };
-    text.ok_or_else(|| "it is not valid UTF-8: save it in that encoding".to_owned())
 }
 
 /// A YAML value of any type.
