@@ -4,12 +4,10 @@ use super::source::FlagFile;
 use anyhow::bail;
 use rustls::{
     crypto::aws_lc_rs::sign::any_supported_type,
-    pki_types::{
-        CertificateDer, PrivateKeyDer,
-        pem::{self, PemObject as _},
-    },
+    pki_types::{CertificateDer, PrivateKeyDer},
     sign::CertifiedKey,
 };
+use sternpost_text::pem;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 
 /// Parses the certificate file and the key file, in this order.
@@ -44,30 +42,11 @@ pub fn certificates(
     source: &FlagFile,
     file: &[u8],
 ) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file).collect();
-    match found {
-        Ok(found) if found.is_empty() => {
-            Err(source.error("holds no certificate: it must be PEM with a CERTIFICATE section"))
-        }
-        Ok(found) => Ok(found),
-        Err(error) => Err(source.error(describe_pem_error(&error))),
-    }
+    let found = pem::certificates(file).map_err(|error| source.pem_error(&error))?;
+    Ok(found.into_iter().map(CertificateDer::from).collect())
 }
 
-/// Describes an invalid PEM file. The parser's own message isn't used, because it may contain a
-/// whole private key.
-fn describe_pem_error(error: &pem::Error) -> &'static str {
-    match error {
-        pem::Error::IllegalSectionStart { .. } => {
-            "is damaged PEM: text follows BEGIN on the same line; are line breaks missing?"
-        }
-        pem::Error::MissingSectionEnd { .. } => "is damaged PEM: a section has no END line",
-        pem::Error::Base64Decode(_) => "is damaged PEM: a section is not valid base64",
-        _ => "is damaged PEM",
-    }
-}
-
-/// Parses a key in PKCS#1, SEC1 or PKCS#8 format.
+/// Parses the first key, in PKCS#1, SEC1 or PKCS#8 format.
 fn private_key(source: &FlagFile, file: &[u8]) -> anyhow::Result<PrivateKeyDer<'static>> {
     let encrypted = b"ENCRYPTED";
     if file.windows(encrypted.len()).any(|part| part == encrypted) {
@@ -75,11 +54,18 @@ fn private_key(source: &FlagFile, file: &[u8]) -> anyhow::Result<PrivateKeyDer<'
             "holds an encrypted key, which is not supported: decrypt it first (openssl pkey -in FILE -out FILE)",
         ));
     }
-    PrivateKeyDer::from_pem_slice(file).map_err(|error| match error {
-        pem::Error::NoItemsFound => {
-            source.error("holds no private key: it must be PEM with a PRIVATE KEY section")
+    let sections = pem::sections(file).map_err(|error| source.pem_error(&error))?;
+    let key = sections.iter().find_map(|section| {
+        let der = section.contents().to_vec();
+        match section.tag() {
+            "RSA PRIVATE KEY" => Some(PrivateKeyDer::Pkcs1(der.into())),
+            "EC PRIVATE KEY" => Some(PrivateKeyDer::Sec1(der.into())),
+            "PRIVATE KEY" => Some(PrivateKeyDer::Pkcs8(der.into())),
+            _ => None,
         }
-        error => source.error(describe_pem_error(&error)),
+    });
+    key.ok_or_else(|| {
+        source.error("holds no private key: it must be PEM with a PRIVATE KEY section")
     })
 }
 
@@ -120,6 +106,17 @@ mod tests {
             let file = |end| std::fs::read(format!("src/fixtures/{name}.{end}")).unwrap();
             identity(&sources(), &[file("crt"), file("key")]).unwrap();
         }
+    }
+
+    #[test]
+    fn a_chain_and_its_key_are_read_from_joined_windows_files() {
+        let (authority, key) = (Authority::new("ca"), KeyPair::generate().unwrap());
+        let own = authority.sign(&key, |_| {}).pem();
+        let saved = |text: String| format!("\u{feff}{}", text.trim_end().replace('\n', "\r\n"));
+        let parts = [own, key.serialize_pem(), authority.pem()];
+        let file = parts.map(saved).concat().into_bytes();
+        let identity = identity(&sources(), &[file.clone(), file]).unwrap();
+        assert_eq!(identity.cert.len(), 2);
     }
 
     #[test]

@@ -7,46 +7,53 @@
 //! would count as revoked too.
 
 use super::{source::FlagFile, x509::Certificate};
-use rustls::pki_types::{CertificateRevocationListDer, pem::PemObject as _};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use sternpost_text::pem;
 use x509_parser::{prelude::FromDer as _, revocation_list::CertificateRevocationList};
 
-/// The content of a revocation list.
+/// The content of all revocation lists in a file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Revoked {
-    issuer: Vec<u8>,
-    /// Serial numbers without leading zeros.
-    serials: BTreeSet<Vec<u8>>,
+    /// Serial numbers without leading zeros, by issuer.
+    serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
 }
 
 impl Revoked {
     /// Parses one file, in DER format as etcd requires, or in PEM.
     pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> anyhow::Result<Self> {
-        let der = match CertificateRevocationListDer::from_pem_slice(&files[0]) {
-            Ok(list) => list.to_vec(),
-            Err(_) => files[0].clone(),
-        };
-        let (_, list) = CertificateRevocationList::from_der(&der).map_err(|_| {
-            sources[0].error("holds no revocation list: it must be a CRL in DER or PEM")
-        })?;
-        let revoked = list.iter_revoked_certificates();
-        Ok(Self {
-            issuer: list.issuer().as_raw().to_vec(),
-            serials: revoked.map(|one| number(one.raw_serial())).collect(),
-        })
+        let (source, file) = (&sources[0], &files[0]);
+        let sections = pem::sections(file).map_err(|error| source.pem_error(&error))?;
+        let lists = sections.iter().filter(|it| it.tag() == "X509 CRL");
+        let der: Vec<u8> = lists.flat_map(|it| it.contents()).copied().collect();
+        let mut rest: &[u8] = if der.is_empty() { file } else { &der };
+        let mut serials = BTreeMap::<Vec<u8>, BTreeSet<Vec<u8>>>::new();
+        while serials.is_empty() || !rest.is_empty() {
+            let (after, list) = CertificateRevocationList::from_der(rest).map_err(|_| {
+                source.error(match serials.is_empty() {
+                    true => "holds no revocation list: it must be a CRL in DER or PEM",
+                    false => "holds other data after a revocation list: remove that data",
+                })
+            })?;
+            let revoked = list.iter_revoked_certificates();
+            let of_issuer = serials.entry(list.issuer().as_raw().to_vec()).or_default();
+            of_issuer.extend(revoked.map(|one| number(one.raw_serial())));
+            rest = after.trim_ascii_start();
+        }
+        Ok(Self { serials })
     }
 
     /// Whether the serial number of a certificate is listed.
     pub fn revokes(&self, certificate: &Certificate<'_>) -> bool {
-        self.serials.contains(certificate.serial)
+        let mut lists = self.serials.values();
+        lists.any(|serials| serials.contains(certificate.serial))
     }
 
     /// Whether a CA certificate was revoked by its issuer. The list counts only if it comes from
     /// that issuer.
     pub fn revokes_authority(&self, authority: &Certificate<'_>) -> bool {
-        authority.issuer == self.issuer
-            && authority.issuer != authority.subject
-            && self.revokes(authority)
+        let list = self.serials.get(authority.issuer);
+        authority.issuer != authority.subject
+            && list.is_some_and(|serials| serials.contains(authority.serial))
     }
 }
 
@@ -63,17 +70,21 @@ mod tests {
     use rcgen::KeyPair;
 
     #[test]
-    fn der_and_pem_lists_revoke_only_listed_serials() {
+    fn joined_der_and_pem_lists_revoke_only_listed_serials() {
         let source = FlagFile {
             flag: "--client-crl-file".to_owned(),
             path: "list".into(),
         };
         let parse = |file: Vec<u8>| Revoked::parse(std::slice::from_ref(&source), &[file]);
         let authority = Authority::new("ca");
-        let pem = authority.revoke(&[1, 200]);
-        let der = CertificateRevocationListDer::from_pem_slice(pem.as_bytes()).unwrap();
-        let list = parse(pem.clone().into()).unwrap();
-        assert_eq!(parse(der.to_vec()).unwrap(), list);
+        let texts = [authority.revoke(&[1]), authority.revoke(&[200])];
+        let joined = format!("\u{feff}{}\u{feff}{}", texts[0].trim_end(), texts[1]);
+        let list = parse(joined.replace('\n', "\r\n").into()).unwrap();
+        let sections = pem::sections(joined.as_bytes()).unwrap();
+        let der = [sections[0].contents(), sections[1].contents(), b"\n"].concat();
+        assert_eq!(parse(der.clone()).unwrap(), list);
+        let refused = parse([der, b"more".to_vec()].concat()).unwrap_err();
+        assert!(refused.to_string().contains("other data after"));
         let key = KeyPair::generate().unwrap();
         for (serial, expected) in [(1_u64, true), (200, true), (2, false), (256, false)] {
             let change = |params: &mut rcgen::CertificateParams| {

@@ -1,7 +1,7 @@
 //! Files that flags refer to, and error messages about them.
 //!
 //! Some of these files contain private keys, and the messages are logged. So a message consists
-//! only of the flag, the path and a fixed text, and never includes a parser's output.
+//! only of the flag, the path, a place and a fixed text, and never quotes the file.
 
 use anyhow::anyhow;
 use std::{
@@ -10,6 +10,7 @@ use std::{
     io::{self, Read as _},
     path::PathBuf,
 };
+use sternpost_text::pem::PemError;
 
 /// Size limit, far above that of real certificates, bundles and revocation lists.
 const FILE_MAX_BYTES: u64 = 64 << 20;
@@ -45,6 +46,11 @@ impl FlagFile {
     /// An error message about this file.
     pub fn error(&self, what: &'static str) -> anyhow::Error {
         anyhow!("{self} {what}")
+    }
+
+    /// An error message about the sections of this file.
+    pub fn pem_error(&self, error: &PemError) -> anyhow::Error {
+        anyhow!("{self} {error}")
     }
 
     /// An error message about one certificate in this file, counted from 1.

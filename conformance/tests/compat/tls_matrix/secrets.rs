@@ -18,7 +18,7 @@ use sternpost_conformance::wait;
 const PASSWORD: &str = "canary-Passw0rd";
 const LIMIT: Duration = Duration::from_secs(30);
 /// Command lines that are rejected. `DIR` is the directory of the files. The key in `joined.key`
-/// has no line breaks.
+/// has a backslash and an `n` for each line break.
 const REFUSED: [&str; 9] = [
     "--cert-file=DIR/server.crt --key-file=DIR/joined.key --listen-client-urls=https://127.0.0.1:0 --advertise-client-urls=https://127.0.0.1:0",
     "--check-config --cert-file=DIR/server.crt --key-file=DIR/joined.key --listen-client-urls=https://127.0.0.1:0 --advertise-client-urls=https://127.0.0.1:0",
@@ -36,7 +36,7 @@ fn no_log_contains_a_key_or_a_password() {
     let files = Arc::new(Pki::new());
     let here = ["127.0.0.1".to_owned()];
     let server = files.issue("server", &Subject::member("server", &here));
-    let joined = server.key.replace('\n', "");
+    let joined = server.key.replace('\n', r"\n");
     files.write("joined.key", &joined);
     secrets::note(PASSWORD);
     let dir = files.path("").display().to_string();
