@@ -6,11 +6,11 @@ use std::{
     env,
     ffi::OsStr,
     fmt::Display,
-    fs,
     path::{Path, PathBuf},
 };
 use sternpost_migrate::{Login, SourceOptions};
 use sternpost_process::logging::redact_address;
+use sternpost_text::TextError;
 use sternpost_tls::ClientFiles;
 
 /// Credentials for a running cluster.
@@ -80,7 +80,7 @@ impl SourceFlags {
         match given::<PathBuf>(&None, "ETCD_STERNPOST_ROOT_PASSWORD_FILE") {
             // A client certificate can name a user too.
             Some(file) if user.is_none() && given(&self.cert, "ETCDCTL_CERT").is_none() => {
-                Ok(local_root(&file, urls))
+                local_root(&file, urls)
             }
             _ => login(user, given(&self.password, "ETCDCTL_PASSWORD")),
         }
@@ -176,21 +176,26 @@ fn login(user: Option<String>, password: Option<String>) -> anyhow::Result<Optio
 }
 
 /// Logs in with the server's password file, unless a URL names another host.
-fn local_root(file: &Path, urls: &[String]) -> Option<Login> {
-    for url in urls {
-        let (host, _port) = url.split_once("://")?.1.rsplit_once(':')?;
-        if !matches!(host, "127.0.0.1" | "[::1]" | "localhost") {
-            return None;
-        }
+fn local_root(file: &Path, urls: &[String]) -> anyhow::Result<Option<Login>> {
+    if !urls.iter().all(|url| is_local(url)) {
+        return Ok(None);
     }
-    let text = fs::read_to_string(file).ok()?;
-    let password = text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n']);
-    Some(Login {
-        name: "root".to_owned(),
-        password: password.to_owned(),
-    })
+    match sternpost_text::read_line(file) {
+        Ok(password) => Ok(Some(Login {
+            name: "root".to_owned(),
+            password,
+        })),
+        // The file may be readable only for the server's account.
+        Err(TextError::Io(_)) => Ok(None),
+        Err(error) => Err(anyhow!("{}: {error}", file.display())),
+    }
+}
+
+fn is_local(url: &str) -> bool {
+    let address = url
+        .split_once("://")
+        .and_then(|(_, it)| it.rsplit_once(':'));
+    matches!(address, Some(("127.0.0.1" | "[::1]" | "localhost", _)))
 }
 
 #[cfg(test)]
@@ -223,14 +228,16 @@ mod tests {
     #[test]
     fn the_servers_password_is_only_for_its_own_host() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), "secret\n").unwrap();
+        std::fs::write(file.path(), "\u{feff}secret\r\n").unwrap();
         for (endpoints, expected) in [
             ("127.0.0.1:2379,https://localhost:1", Some("secret")),
             ("127.0.0.1:2379,other:2379", None),
             ("localhost.example:2379", None),
         ] {
             let urls = urls("--endpoints", endpoints, false).unwrap();
-            let password = local_root(file.path(), &urls).map(|it| it.password);
+            let password = local_root(file.path(), &urls)
+                .unwrap()
+                .map(|it| it.password);
             assert_eq!(password.as_deref(), expected, "{endpoints}");
         }
     }

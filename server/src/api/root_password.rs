@@ -7,7 +7,7 @@ use crate::{
     services::Services,
 };
 use anyhow::anyhow;
-use std::{fs, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use sternpost_auth::{Credentials, Passwords, RawCredential};
 use sternpost_config::Config;
 use sternpost_proto::etcdserverpb as pb;
@@ -28,11 +28,9 @@ impl RootPassword {
         }
         let failed =
             |why: &str| anyhow!("--sternpost-root-password-file {}: {why}", path.display());
-        let text = fs::read_to_string(path).map_err(|error| failed(&error.to_string()))?;
-        let password = text
-            .trim_start_matches('\u{feff}')
-            .trim_end_matches(['\r', '\n']);
-        if password.is_empty() || Passwords::check(password).is_err() {
+        let password =
+            sternpost_text::read_line(path).map_err(|error| failed(&error.to_string()))?;
+        if password.is_empty() || Passwords::check(&password).is_err() {
             return Err(failed("the password must be 1 to 72 bytes long"));
         }
         if password.trim() != password {
@@ -40,7 +38,7 @@ impl RootPassword {
                 "the spaces at the start or end of --sternpost-root-password-file are part of the password: remove them unless that is intended"
             );
         }
-        Ok(Some(Self(password.to_owned())))
+        Ok(Some(Self(password)))
     }
 
     /// Returns once authentication is enabled. Other members may be enabling it concurrently.
@@ -150,10 +148,12 @@ mod tests {
             ..Config::default()
         };
         let read = |text: &str| {
-            fs::write(file.path(), text).unwrap();
+            std::fs::write(file.path(), text).unwrap();
             RootPassword::read(&config).map(|password| password.unwrap().0)
         };
         assert_eq!(read("\u{feff}a b \r\n").unwrap(), "a b ");
+        let refused = read("secret\nuser: root\n").unwrap_err().to_string();
+        assert!(refused.contains("more than one line"), "{refused}");
         assert!(
             read("\n")
                 .unwrap_err()

@@ -3,7 +3,7 @@
 use super::{
     BASE64, Jwt,
     cache::VerifiedTokens,
-    keys::{Keys, Method},
+    keys::{KeyFile, Keys, Method},
 };
 use base64::Engine as _;
 use std::{sync::LazyLock, time::Duration};
@@ -14,9 +14,13 @@ use std::{sync::LazyLock, time::Duration};
 pub fn fuzz_token(data: &[u8]) {
     static JWT: LazyLock<Jwt> = LazyLock::new(|| {
         let method = Method::find("HS256").expect("a method");
+        let secret = KeyFile {
+            name: String::new(),
+            content: b"secret".to_vec(),
+        };
         Jwt {
             method: "HS256".to_owned(),
-            keys: Keys::new(method, Some(b"secret"), None).expect("a key"),
+            keys: Keys::new(method, Some(&secret), None).expect("a key"),
             ttl: Duration::from_secs(1),
             verified: VerifiedTokens::new(),
         }

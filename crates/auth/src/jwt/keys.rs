@@ -8,7 +8,7 @@ use aws_lc_rs::{
     rsa,
     signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, ParsedPublicKey},
 };
-use x509_parser::pem::Pem;
+use sternpost_text::pem;
 
 /// A signing method with its algorithms.
 #[derive(Clone, Copy)]
@@ -57,6 +57,29 @@ impl Method {
     }
 }
 
+/// The file that `priv-key` or `pub-key` names.
+pub(super) struct KeyFile {
+    /// The option and the path, for messages.
+    pub(super) name: String,
+    pub(super) content: Vec<u8>,
+}
+
+impl KeyFile {
+    /// The contents of all PEM sections. As in Go, callers accept any section that parses as the
+    /// expected kind of key. Only one key is used, so only one label may end with `kind`.
+    fn sections(&self, kind: &str) -> anyhow::Result<impl Iterator<Item = Vec<u8>> + use<>> {
+        let name = &self.name;
+        let sections = pem::sections(&self.content).map_err(|error| anyhow!("{name} {error}"))?;
+        let keys = sections.iter().filter(|it| it.tag().ends_with(kind));
+        if keys.count() > 1 {
+            bail!(
+                "{name} has several {kind} sections, but only one key can be used: keep the first"
+            );
+        }
+        Ok(sections.into_iter().map(|section| section.into_contents()))
+    }
+}
+
 enum Signer {
     Secret(hmac::Key),
     Rsa(rsa::KeyPair, &'static signature::RsaSignatureEncoding),
@@ -77,22 +100,22 @@ impl Keys {
     /// must form a pair.
     pub(super) fn new(
         method: Method,
-        private: Option<&[u8]>,
-        public: Option<&[u8]>,
+        private: Option<&KeyFile>,
+        public: Option<&KeyFile>,
     ) -> anyhow::Result<Self> {
-        let private = private.filter(|file| !file.is_empty());
+        let private = private.filter(|file| !file.content.is_empty());
         if let Method::Secret(algorithm) = method {
             // The secret is the whole file, including a final newline.
             let secret = private.context("auth: missing key data: priv-key is unset or empty")?;
             return Ok(Self {
-                signer: Some(Signer::Secret(hmac::Key::new(algorithm, secret))),
+                signer: Some(Signer::Secret(hmac::Key::new(algorithm, &secret.content))),
                 public: None,
             });
         }
         let signer = private
             .map(|file| Signer::from_pem(method, file))
             .transpose()?;
-        let public = public.filter(|file| !file.is_empty());
+        let public = public.filter(|file| !file.content.is_empty());
         let public = match (&signer, public) {
             (_, Some(file)) => public_from_pem(method, file)?,
             (Some(signer), None) => signer.public(method)?,
@@ -144,8 +167,9 @@ impl Keys {
 
 impl Signer {
     /// Reads a private key in PKCS#1, SEC1 or PKCS#8 format.
-    fn from_pem(method: Method, file: &[u8]) -> anyhow::Result<Self> {
-        let key = blocks(file).find_map(|der| match method {
+    fn from_pem(method: Method, file: &KeyFile) -> anyhow::Result<Self> {
+        let mut sections = file.sections("PRIVATE KEY")?;
+        let key = sections.find_map(|der| match method {
             Method::Secret(_) => None,
             Method::Rsa(encoding, _) => rsa::KeyPair::from_pkcs8(&der)
                 .or_else(|_| rsa::KeyPair::from_der(&der))
@@ -160,7 +184,8 @@ impl Signer {
         });
         key.ok_or_else(|| {
             anyhow!(
-                "priv-key holds no private key for this sign-method (PEM, RSA of 2048 bits or more)"
+                "{} holds no private key for this sign-method (PEM, RSA of 2048 bits or more)",
+                file.name
             )
         })
     }
@@ -178,16 +203,18 @@ impl Signer {
 }
 
 /// Reads a public key, or the public key of a certificate.
-fn public_from_pem(method: Method, file: &[u8]) -> anyhow::Result<ParsedPublicKey> {
-    let key = blocks(file).find_map(|der| {
+fn public_from_pem(method: Method, file: &KeyFile) -> anyhow::Result<ParsedPublicKey> {
+    let key = file.sections("PUBLIC KEY")?.find_map(|der| {
         let of_certificate = x509_parser::parse_x509_certificate(&der)
             .ok()
             .and_then(|(_, certificate)| parsed(method, certificate.public_key().raw));
         of_certificate.or_else(|| parsed(method, &der))
     });
     key.ok_or_else(|| {
-        anyhow!("pub-key holds no public key or certificate for this sign-method (PEM, RSA of 2048 bits \
-         or more)")
+        anyhow!(
+            "{} holds no public key or certificate for this sign-method (PEM, RSA of 2048 bits or more)",
+            file.name
+        )
     })
 }
 
@@ -199,11 +226,4 @@ fn parsed(method: Method, key: &[u8]) -> Option<ParsedPublicKey> {
         Method::Ed25519 => ParsedPublicKey::new(&signature::ED25519, key),
     };
     key.ok()
-}
-
-/// The blocks of a PEM file. Their labels are ignored. As in Go, a block is accepted if it parses
-/// as the expected kind of key.
-fn blocks(file: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
-    let blocks = Pem::iter_from_buffer(file);
-    blocks.map_while(Result::ok).map(|block| block.contents)
 }

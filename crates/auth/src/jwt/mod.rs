@@ -13,7 +13,7 @@ use base64::{
     engine::{GeneralPurpose, GeneralPurposeConfig},
 };
 use cache::VerifiedTokens;
-use keys::{Keys, Method};
+use keys::{KeyFile, Keys, Method};
 use serde_json::{Map, Value, json};
 use std::{
     fs,
@@ -59,17 +59,14 @@ fn now_secs() -> i64 {
     i64::try_from(now.unwrap_or_default().as_secs()).unwrap_or(i64::MAX)
 }
 
-fn read(name: &str, path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+fn read(option: &str, path: &Path) -> anyhow::Result<Option<KeyFile>> {
     if path.as_os_str().is_empty() {
         return Ok(None);
     }
-    let read = fs::read(path).map(Some);
-    read.map_err(|error| {
-        anyhow!(
-            "auth: invalid auth options: {name} {}: {error}",
-            path.display()
-        )
-    })
+    let name = format!("{option} {}", path.display());
+    let content =
+        fs::read(path).map_err(|error| anyhow!("auth: invalid auth options: {name}: {error}"))?;
+    Ok(Some(KeyFile { name, content }))
 }
 
 impl Jwt {
@@ -83,7 +80,7 @@ impl Jwt {
         let private = read("priv-key", &options.private_key)?;
         Ok(Self {
             method: options.sign_method.clone(),
-            keys: Keys::new(method, private.as_deref(), public.as_deref())?,
+            keys: Keys::new(method, private.as_ref(), public.as_ref())?,
             ttl: options.ttl,
             verified: VerifiedTokens::new(),
         })

@@ -265,11 +265,11 @@ fn errors_name_the_unusable_option() {
         (refused("HS256", &none(), &public), "missing key data"),
         (
             refused("ES384", &private[0], &none()),
-            "priv-key holds no private key",
+            "ES256.8 holds no private key",
         ),
         (
             refused("ES256", &none(), &other),
-            "pub-key holds no public key",
+            "EdDSA.pub holds no public key",
         ),
         (refused("ES256", &private[0], &foreign), "keys don't match"),
         (
@@ -280,6 +280,22 @@ fn errors_name_the_unusable_option() {
     for (error, part) in cases {
         assert!(error.contains(part), "{error}");
     }
+}
+
+#[test]
+fn key_files_may_be_saved_on_windows_and_have_one_key_of_each_kind() {
+    let files = Files::new();
+    let (private, public) = files.keys("ES256");
+    let [private, public] = [&private[0], &public].map(|path| {
+        let text = fs::read_to_string(path).unwrap();
+        format!("\u{feff}{}", text.trim_end().replace('\n', "\r\n"))
+    });
+    let pair = files.put("pair", format!("{private}{public}").as_bytes());
+    let jwt = load("ES256", &pair, &pair).unwrap();
+    assert!(jwt.check(&jwt.sign("ann", 7).unwrap()).is_some());
+    let two = files.put("two", public.repeat(2).as_bytes());
+    let refused = load("ES256", &none(), &two).err().unwrap().to_string();
+    assert!(refused.contains("two has several PUBLIC KEY"), "{refused}");
 }
 
 /// Issues and verifies tokens with a new key for this method.
