@@ -118,9 +118,9 @@ impl Identities {
     /// Reads an identity file in the format of `age-keygen`.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let wrong = |error: &dyn std::fmt::Display| anyhow!("{}: {error}", path.display());
-        let text = fs::read_to_string(path).map_err(|error| wrong(&error))?;
-        // Editors and YAML add spaces and a byte order mark, which age doesn't accept.
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let text = sternpost_text::read_file(path).map_err(|error| wrong(&error))?;
+        // Editors and YAML add spaces, which age doesn't accept.
+        let lines = text.lines().map(str::trim);
         let text = lines.collect::<Vec<_>>().join("\n");
         // Parse errors give the line number, but not the line's secret content.
         let keys = IdentityFile::from_buffer(text.as_bytes()).map_err(|error| wrong(&error))?;
@@ -233,6 +233,19 @@ mod tests {
         ));
         fs::write(&path, &encrypted[..100_000]).unwrap();
         assert!(matches!(refused(Some(&all[0].1)), FetchError::Damaged(_)));
+    }
+
+    #[test]
+    fn joined_identity_files_are_read_completely_or_refused() {
+        let [one, two] = [(); 2].map(|()| x25519::Identity::generate().to_string());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |joint: &str| {
+            let text = [one.expose_secret(), joint, two.expose_secret()].concat();
+            fs::write(file.path(), text).unwrap();
+            Identities::read(file.path()).map(|keys| keys.0.len())
+        };
+        assert_eq!(read("\r\n").unwrap(), 2);
+        assert!(read("").is_err() && read("\n\u{feff}").is_err());
     }
 
     #[test]

@@ -2,18 +2,19 @@
 //! precedence.
 
 use crate::{
-    aws_profile::Profile,
+    aws_profile::{Profile, ProfileSettings},
     checksums::ChecksumsOnDemand,
     credentials::{self, Provider},
     environment::{check_line, check_url, settings, variable},
     error::store_error,
 };
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use object_store::{
     Certificate, ClientOptions,
     aws::{AmazonS3Builder, AmazonS3ConfigKey},
 };
 use std::{fs, sync::Arc};
+use sternpost_text::pem;
 
 /// Settings that override the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,26 +30,29 @@ pub fn open(bucket: &str, options: &S3Options) -> anyhow::Result<ChecksumsOnDema
     let missing = credentials::check(Provider::S3, |name| variable(name).is_some()).err();
     let profile = Profile::selected();
     // With credentials in variables, the default profile may describe an unrelated account.
-    let uses_profile = missing.is_some() || variable("AWS_PROFILE").is_some();
-    let setting = |names: &[&str], key| {
-        let set = names.iter().copied().find_map(variable);
-        set.or_else(|| uses_profile.then(|| profile.setting(key))?)
+    let of_profile = match missing.is_some() || variable("AWS_PROFILE").is_some() {
+        true => profile.settings()?,
+        false => ProfileSettings::default(),
     };
     let mut builder = AmazonS3Builder::new();
-    if let Some(file) = setting(&["AWS_CA_BUNDLE"], "ca_bundle") {
-        let client = trusting(&file).map_err(|error| anyhow!("the CA bundle {file}: {error}"))?;
-        builder = builder.with_client_options(client);
+    if let Some(file) = variable("AWS_CA_BUNDLE").or(of_profile.ca_bundle) {
+        builder = builder.with_client_options(trusting(&file)?);
     }
     for (key, value) in settings("AWS_")? {
         builder = builder.with_config(key, value);
     }
     let region = options.region.clone();
-    let region = region.or_else(|| setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region"));
+    let region = region.or_else(|| {
+        ["AWS_REGION", "AWS_DEFAULT_REGION"]
+            .into_iter()
+            .find_map(variable)
+    });
+    let region = region.or(of_profile.region);
     if let Some(region) = &region {
         check_line("the S3 region", region)?;
         builder = builder.with_region(region);
     }
-    if let Some(endpoint) = endpoint(options) {
+    if let Some(endpoint) = endpoint(options, of_profile.endpoint) {
         check_url("the S3 endpoint", &endpoint)?;
         // An endpoint such as `http://minio:9000` implicitly allows plain HTTP.
         if endpoint.starts_with("http://") {
@@ -68,10 +72,11 @@ pub fn open(bucket: &str, options: &S3Options) -> anyhow::Result<ChecksumsOnDema
     ChecksumsOnDemand::new(builder.with_bucket_name(bucket)).map_err(store_error)
 }
 
-fn endpoint(options: &S3Options) -> Option<String> {
+fn endpoint(options: &S3Options, of_profile: Option<String>) -> Option<String> {
     let names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
     let endpoint = options.endpoint.clone();
-    let mut endpoint = endpoint.or_else(|| names.into_iter().find_map(variable))?;
+    let endpoint = endpoint.or_else(|| names.into_iter().find_map(variable));
+    let mut endpoint = endpoint.or(of_profile)?;
     if !endpoint.contains("://") {
         endpoint.insert_str(0, "https://");
     }
@@ -80,12 +85,11 @@ fn endpoint(options: &S3Options) -> Option<String> {
 
 /// Options for a client that trusts the CAs in `file` in addition to the system's.
 fn trusting(file: &str) -> anyhow::Result<ClientOptions> {
-    let pem = fs::read(file)?;
-    let authorities = Certificate::from_pem_bundle(&pem).map_err(store_error)?;
-    if authorities.is_empty() {
-        bail!("the file has no certificate in PEM format");
+    let content = fs::read(file).map_err(|error| anyhow!("the CA bundle {file}: {error}"))?;
+    let authorities = pem::certificates(&content);
+    let mut options = ClientOptions::new();
+    for der in authorities.map_err(|error| anyhow!("the CA bundle {file} {error}"))? {
+        options = options.with_root_certificate(Certificate::from_der(&der).map_err(store_error)?);
     }
-    Ok(authorities
-        .into_iter()
-        .fold(ClientOptions::new(), ClientOptions::with_root_certificate))
+    Ok(options)
 }

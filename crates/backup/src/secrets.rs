@@ -1,7 +1,8 @@
 //! Hides credentials that an object store, a token service or a proxy quotes in an error.
 
 use crate::{aws_profile::Profile, environment::variable};
-use std::{env, fs};
+use std::env;
+use sternpost_text::read_file;
 use url::form_urlencoded;
 
 const HIDDEN: &str = "(hidden)";
@@ -28,10 +29,10 @@ fn configured() -> impl Iterator<Item = String> {
     let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let names = names.filter(|name| PROVIDERS.iter().any(|it| name.starts_with(it)));
     let values = names.filter_map(|name| match name.ends_with("_TOKEN_FILE") {
-        true => Some(fs::read_to_string(variable(&name)?).ok()?.trim().to_owned()),
+        true => Some(read_file(variable(&name)?).ok()?.trim().to_owned()),
         false => variable(&name).filter(|_| SECRETS.iter().any(|it| name.ends_with(it))),
     });
-    values.chain(Profile::selected().setting("aws_session_token"))
+    values.chain(Profile::selected().keys().ok().and_then(|keys| keys.token))
 }
 
 fn hide_tokens(mut text: String) -> String {

@@ -143,6 +143,24 @@ fn a_profile_gives_keys_and_region() {
 }
 
 #[test]
+fn a_profile_gives_the_endpoint() {
+    isolated(|| {
+        let (store, files) = (Mock::start(None, empty_bucket), Pki::new());
+        files.write("credentials", profile("default", "profiled"));
+        let config = format!("[default]\nendpoint_url = http://{}", store.address);
+        files.write("config", config);
+        let [credentials, config] =
+            ["credentials", "config"].map(|it| files.path(it).display().to_string());
+        let variables = [
+            ("AWS_SHARED_CREDENTIALS_FILE", &*credentials),
+            ("AWS_CONFIG_FILE", &*config),
+        ];
+        assert_eq!(list(S3, &[&variables]), Ok(()));
+        assert!(store.last("Credential=profiled/").is_some());
+    });
+}
+
+#[test]
 fn a_private_ca_is_trusted_on_request() {
     isolated(|| {
         let pki = Pki::new();
