@@ -36,16 +36,17 @@ compose_keeps_its_data() {
 }
 
 compose_scales() {
-    local count
     export COMPOSE_FILE=deploy/compose-scale.yml
     docker compose up -d
-    eventually docker compose exec etcd etcdctl put color green
-    for count in 5 3; do
-        docker compose up -d --scale etcd=$count
-        eventually has_voters $count docker compose exec etcd etcdctl
-    done
-    eventually prints green docker compose exec etcd etcdctl get color --print-value-only
-    docker compose down --volumes --timeout 0
+    eventually docker compose exec etcd1 etcdctl put color green
+    docker compose --profile five up -d
+    eventually has_voters 5 docker compose exec etcd1 etcdctl
+    docker compose stop etcd4 etcd5
+    eventually has_voters 3 docker compose exec etcd1 etcdctl
+    docker compose --profile five down
+    docker compose up -d
+    eventually prints green docker compose exec etcd1 etcdctl get color --print-value-only
+    docker compose --profile five down --volumes --timeout 0
 }
 
 # serves_with OPTION...: a container serves, and then stops without being killed.

@@ -82,11 +82,11 @@ fn members_outside_of_kubernetes_scale_and_change_all_addresses() {
     // A member normally learns its address from the default route. Test hosts have no such route,
     // so pass the address explicitly.
     let compose = include_str!("../../../deploy/compose-scale.yml").replace("0.0.0.0", "$(IP)");
-    let service = &Manifests::parse(&compose).0[0]["services"]["etcd"];
+    let service = &Manifests::parse(&compose).0[0]["x-member"];
     let container = json!({
         "command": service["command"],
         "env": [{"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}],
-        "volumeMounts": [{"name": "data", "mountPath": service["volumes"][0]}],
+        "volumeMounts": [{"name": "data", "mountPath": "/var/lib/etcd"}],
         "securityContext": {"runAsUser": 65532},
         "readinessProbe": {"httpGet": {"port": 9090, "path": "/readyz"}},
     });

@@ -91,6 +91,23 @@ fn one_service_builds_the_image() {
     assert_eq!(services.filter_map(|it| it.get("build")).count(), 1);
 }
 
+/// `down` detaches anonymous volumes, and the next `up` creates empty ones.
+#[test]
+fn every_service_has_a_named_volume() {
+    for path in ["docker-compose.yml", "deploy/compose-scale.yml"] {
+        let file: Value = serde_yaml_ng::from_str(&read(path)).unwrap();
+        for (name, service) in file["services"].as_object().unwrap() {
+            let mut mounts = service["volumes"].as_array().unwrap().iter();
+            let own = format!("{name}:/");
+            let is_mounted = mounts.any(|mount| mount.as_str().unwrap().starts_with(&own));
+            assert!(
+                is_mounted && file["volumes"].get(name).is_some(),
+                "{path}: {name}"
+            );
+        }
+    }
+}
+
 /// The members have no authentication.
 #[test]
 fn ports_are_published_only_on_loopback() {
