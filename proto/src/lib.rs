@@ -46,6 +46,7 @@ pub mod etcdlog {
 }
 
 mod decode;
+mod member;
 mod nested;
 mod routes;
 

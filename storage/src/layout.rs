@@ -34,12 +34,22 @@ pub fn recovered(data_dir: &Path) -> PathBuf {
     data_dir.join("sternpost-recovered")
 }
 
+/// The data directory that a restore by the server builds in one of these two directories.
+pub fn staged_data(staging: &Path) -> PathBuf {
+    staging.join("data")
+}
+
+/// The finished data in [`staged_data`].
+pub fn staged_member(staging: &Path) -> PathBuf {
+    member(&staged_data(staging))
+}
+
 /// The previous member's data, in the data directory or in a separate log directory.
 pub fn retired(dir: &Path) -> PathBuf {
     dir.join("retired")
 }
 
-/// Like [`retired`], for a log without entries, which an interrupted first start leaves.
+/// Like [`retired`], for data without writes: an interrupted first start, or an unused cluster.
 pub fn unfinished(dir: &Path) -> PathBuf {
     dir.join("unfinished")
 }
@@ -107,6 +117,11 @@ pub enum Marker {
     Retired,
     /// A recovery with a raised revision is requested and not finished.
     Recover,
+    /// Whether the last start had `--force-new-cluster`: `true` or `false`. Missing until a start has it.
+    Forced,
+    /// `--sternpost-reset-root-password` has acted. The text is the hash of that password, or empty for
+    /// a member that has joined with the flag.
+    PasswordReset,
     /// Where the last takeover of etcd's data ended.
     Takeover,
     /// The cluster may have etcd members.
@@ -125,6 +140,8 @@ impl Marker {
             Self::RolledBack => "rolled-back",
             Self::Retired => "retired",
             Self::Recover => "recover",
+            Self::Forced => "forced",
+            Self::PasswordReset => "password-reset",
             Self::Takeover => "handover",
             Self::Mixed => "mixed",
             Self::MixedEnded => "mixed.ended",

@@ -176,7 +176,7 @@ fn errors_of_object_stores_have_no_secrets() {
                 .replace("JWT", &files.path("jwt").to_string_lossy())
                 .replace("PROFILE", &files.path("profile").to_string_lossy());
         let flags = format!(
-            "--log-level=debug --sternpost-console=read --sternpost-backup-url={scheme}://b/e"
+            "--log-level=debug --sternpost-console=read --sternpost-backup-url={scheme}://b/e --sternpost-if-backups-exist=ignore"
         );
         let target = server(&flags).environment(variables(&line)).start();
         wait::until(&line, LIMIT, || target.log_text().find("RefusedByMock"));

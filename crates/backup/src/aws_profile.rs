@@ -43,6 +43,14 @@ impl Profile {
             config.get(&format!("profile {}", self.name)),
             credentials.get(&self.name),
         ];
+        if self.name != "default" && sections.iter().all(Option::is_none) {
+            bail!(
+                "AWS_PROFILE: neither {} nor {} has the profile {:?}: correct the name",
+                self.config_file,
+                self.credentials_file,
+                self.name
+            );
+        }
         let mut profile: Section = sections.into_iter().flat_map(values).collect();
         Ok(ProfileSettings {
             endpoint: self.endpoint(&profile, &config)?,
@@ -53,7 +61,10 @@ impl Profile {
 
     /// An `endpoint_url` below `s3` takes precedence over the one for all services.
     fn endpoint(&self, profile: &Section, config: &Sections) -> anyhow::Result<Option<String>> {
-        let ignores = profile.get("ignore_configured_endpoint_urls");
+        let ignores = variable("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS");
+        let ignores = ignores
+            .as_ref()
+            .or(profile.get("ignore_configured_endpoint_urls"));
         if ignores.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
             return Ok(None);
         }

@@ -74,6 +74,15 @@ pub enum Location {
 }
 
 impl Location {
+    /// False for a directory that no backup has created yet.
+    #[must_use]
+    pub fn may_exist(&self) -> bool {
+        match self {
+            Self::Directory(path) => std::fs::exists(path).unwrap_or(true),
+            Self::Bucket { .. } => true,
+        }
+    }
+
     /// Parses a URL, without the white space around it. Errors don't quote the URL, because it may
     /// contain a password by mistake.
     pub fn parse(url: &str) -> anyhow::Result<Self> {

@@ -30,7 +30,10 @@ pub fn open(bucket: &str, options: &S3Options) -> anyhow::Result<ChecksumsOnDema
     let missing = credentials::check(Provider::S3, |name| variable(name).is_some()).err();
     let profile = Profile::selected();
     // With credentials in variables, the default profile may describe an unrelated account.
-    let of_profile = match missing.is_some() || variable("AWS_PROFILE").is_some() {
+    let is_named = ["AWS_PROFILE", "AWS_CONFIG_FILE"]
+        .into_iter()
+        .any(|it| variable(it).is_some());
+    let of_profile = match missing.is_some() || is_named {
         true => profile.settings()?,
         false => ProfileSettings::default(),
     };

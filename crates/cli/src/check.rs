@@ -9,7 +9,11 @@ use super::{
 };
 use clap::Args;
 use std::path::PathBuf;
-use sternpost_datadir::inventory::Inventory;
+use sternpost_config::Config;
+use sternpost_datadir::{
+    inventory::Inventory,
+    start::{Survey, decide},
+};
 
 /// Verify stopped members, and find the member or backup with the newest data
 ///
@@ -80,6 +84,19 @@ impl Check {
             found
                 .and_then(|it| it.check_ours(&paths[0]))
                 .map_err(Failure::work)?;
+        }
+        if let Some(directory) = single.filter(|it| it.can_start()) {
+            let config = Config {
+                data_dir: directory.path.clone(),
+                ..Config::default()
+            };
+            let facts = Survey::default()
+                .look_at(&directory.inventory, &config)
+                .map_err(Failure::work)?;
+            eprintln!(
+                "started without further flags, the member {}",
+                decide(&facts).text()
+            );
         }
         let plan = sources.plan(goal);
         steps::warn(&plan);

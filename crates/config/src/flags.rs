@@ -396,7 +396,7 @@ flags! {
     Auth:
     /// File with the password for the user root. The member enables authentication before it serves clients. If root doesn't exist yet, the member creates it with this password. Not in etcd.
     sternpost_root_password_file: PathBuf as Path = "" => Supported;
-    /// At each start, set root's password to the one in --sternpost-root-password-file. Not in etcd.
+    /// Set root's password to the one in --sternpost-root-password-file, once for each password in that file. Not in etcd.
     sternpost_reset_root_password: bool as Bool = "false" => Supported;
     /// Type of token: "simple", or "jwt" with its options.
     auth_token: AuthToken as AuthToken = "simple" => Supported;
@@ -510,8 +510,8 @@ flags! {
     sternpost_restore_url: String as Text = "" => Supported;
     /// Options for the restore from --sternpost-restore-url, named like the flags of `snapshot restore`, such as at-revision=7,identity=key.txt.
     sternpost_restore_options: Vec<String> as List = "" => Supported;
-    /// What members with --sternpost-join do if none of them has data, but --sternpost-backup-url has backups of this cluster. "ignore" starts an empty cluster, "restore" restores the backups, and "wait" waits for you to decide.
-    sternpost_if_backups_exist: IfBackupsExist as IfBackupsExist = "ignore" => Supported;
+    /// What an empty member does before it founds a cluster, if --sternpost-backup-url has backups. "wait" waits for you to decide, "ignore" starts an empty cluster, and "restore" (with --sternpost-join) restores them.
+    sternpost_if_backups_exist: IfBackupsExist as IfBackupsExist = "wait" => Supported;
 
     Unsafe:
     /// Turn this member, with its data, into a new cluster of one member.

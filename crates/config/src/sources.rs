@@ -364,7 +364,16 @@ impl SettingsReader {
         // Secrets, YAML's block scalars and files from Windows add line ends. etcd keeps them, and
         // so must its flags here: a trimmed `--data-dir` would name another directory.
         let value = if is_own(name) { value.trim() } else { value };
-        let from_file = self.in_file.contains(name).then(|| self.config.clone());
+        // An empty value in the file is a template's placeholder.
+        let is_set = |config: &Config| {
+            let mut emptied = config.clone();
+            !matches!(emptied.set(name, ""), Some(Ok(()))) || emptied != *config
+        };
+        let from_file = self
+            .in_file
+            .contains(name)
+            .then(|| self.config.clone())
+            .filter(is_set);
         self.config.set(name, value).transpose()?;
         if from_file.is_some_and(|config| config != self.config) {
             return Err(BadValue {

@@ -1,7 +1,8 @@
 //! Parses the text of a config file into a tree, like etcd's YAML parser. The file may be UTF-8, or
-//! UTF-16 with a byte order mark. Only the first document is read. Merge keys are supported. If a
+//! UTF-16 with a byte order mark. Only the first document counts. Merge keys are supported. If a
 //! key occurs twice, the last value wins.
 
+use crate::flags::is_own;
 use serde::{
     Deserialize, Deserializer,
     de::{EnumAccess, Error, MapAccess, SeqAccess, VariantAccess as _, Visitor},
@@ -15,9 +16,19 @@ const MERGE: &str = "<<";
 /// Parses a file. The error contains the line number.
 pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     let text = sternpost_text::decode(bytes).map_err(|error| error.to_string())?;
-    // Later documents are not parsed, so errors in them don't matter.
-    let document = serde_yaml_ng::Deserializer::from_str(&text).next();
-    let tree = document.map_or(Ok(Tree(Value::Null)), Tree::deserialize);
+    let mut documents = serde_yaml_ng::Deserializer::from_str(&text).map(Tree::deserialize);
+    let tree = documents.next().unwrap_or(Ok(Tree(Value::Null)));
+    // etcd ignores later documents and their errors, but our settings must not be lost in them.
+    for Tree(later) in documents.map_while(Result::ok) {
+        if let Some(key) = later
+            .as_object()
+            .and_then(|it| it.keys().find(|key| is_own(key)))
+        {
+            return Err(format!(
+                "{key} is in a later YAML document: remove the `---` line before it"
+            ));
+        }
+    }
     match tree.map_err(|error| error.to_string())?.0 {
         Value::Object(keys) => Ok(keys),
         Value::Null => Ok(Map::new()),
@@ -176,5 +187,15 @@ mod tests {
         for bad in ["<<: a", "<<: [a]", "a b", "[a]", "a: [", "a: *b"] {
             assert!(read(bad.as_bytes()).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn our_settings_are_not_lost_in_a_later_document() {
+        assert!(read(b"name: a\n---\nname: b\n---\n[").is_ok());
+        assert!(
+            read(b"name: a\n---\nsternpost-usage: true")
+                .unwrap_err()
+                .contains("later YAML document")
+        );
     }
 }

@@ -4,13 +4,17 @@
 //! [`Inventory::read`] reads them all, and tells whose data it is, how new, and what is damaged. It
 //! judges the log, and its fit to the store, with the functions that a start uses.
 
-use crate::{snapshot::may_be_snapshot, takeover::etcd_database};
+use crate::{
+    snapshot::may_be_snapshot,
+    takeover::{etcd_database, log_files, placeholder},
+};
 use anyhow::{anyhow, bail};
 use std::{
     fs::{self, File, TryLockError},
     io,
     path::{Path, PathBuf},
 };
+use sternpost_config::Config;
 use sternpost_process::descriptors;
 use sternpost_raft::{Inspected, Stores, wal::Contents};
 use sternpost_storage::{
@@ -54,6 +58,8 @@ pub struct Inventory {
     pub log: Contents,
     /// etcd's database, while etcd may start on it.
     pub etcd_database: Option<PathBuf>,
+    /// Whether etcd's database or log is there, locked or not, or an unfinished takeover.
+    pub has_etcd_files: bool,
 }
 
 /// The result of reading all files. No server can start on them until it is dropped.
@@ -71,6 +77,12 @@ impl Inventory {
         let store = store.map_err(|error| path_error(member, &error))?;
         let log = Contents::of(&wal).map_err(|error| path_error(&wal, &error))?;
         let etcd_database = etcd_database(member);
+        let has_etcd_files = etcd_database.is_some()
+            || placeholder::has_set_aside(member)
+            || layout::takeover(member).exists()
+            || !log_files(&wal)
+                .map_err(|error| path_error(&wal, &error))?
+                .is_empty();
         let holding = match (has_store(&store), log.has_log) {
             (true, true) => Holding::Member,
             (true, false) => Holding::StoreOnly,
@@ -85,7 +97,27 @@ impl Inventory {
             holding,
             log,
             etcd_database,
+            has_etcd_files,
         })
+    }
+
+    /// Looks at the directories that a server's settings name.
+    pub fn of_config(config: &Config) -> anyhow::Result<Self> {
+        Self::of(&layout::member(&config.data_dir), Some(&config.wal_dir))
+    }
+
+    /// Whether a member has run here, with etcd or Sternpost. An interrupted first start leaves a store
+    /// and a log without entries, which don't count.
+    pub fn has_data(&self) -> bool {
+        self.log.has_entries
+            || match self.holding {
+                Holding::Etcd | Holding::StoreOnly => true,
+                Holding::Member => false,
+                Holding::Nothing | Holding::LogOnly => {
+                    placeholder::has_set_aside(&self.member)
+                        || log_files(&self.wal).is_ok_and(|it| !it.is_empty())
+                }
+            }
     }
 
     /// Looks at a directory that an operator has named: a data directory, or the `member` or
@@ -187,15 +219,18 @@ pub fn check_vacant(dir: &Path) -> anyhow::Result<()> {
 
 /// Fails if a restore into the data directory is running or was interrupted.
 pub(crate) fn check_not_restoring(data_dir: &Path) -> anyhow::Result<()> {
-    let staging = layout::restoring(data_dir);
-    if staging.exists() {
-        bail!(
-            "a restore into {} has not finished: wait for it, or run it again if it was interrupted; to give it up, delete {}",
-            data_dir.display(),
-            staging.display()
-        );
+    if layout::restoring(data_dir).exists() {
+        return Err(restoring_error(data_dir));
     }
     Ok(())
+}
+
+pub(crate) fn restoring_error(data_dir: &Path) -> anyhow::Error {
+    anyhow!(
+        "a restore into {} has not finished: wait for it, or run it again if it was interrupted; to give it up, delete {}",
+        data_dir.display(),
+        layout::restoring(data_dir).display()
+    )
 }
 
 /// Whether a directory contains a store. Other files don't count, because the directory may be the

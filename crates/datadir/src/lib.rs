@@ -1,8 +1,7 @@
 //! Everything that happens to a data directory before a member runs on it.
 //!
 //! - [`inventory`] says what the directory holds.
-//! - [`bootstrap`] opens the directory and decides how the member starts: it restarts, bootstraps a
-//!   cluster, joins one, or takes over etcd's data.
+//! - [`start`] decides how a member starts, and [`bootstrap`] has the steps.
 //! - [`takeover`] builds our store and log from the files of a stopped etcd member.
 //! - [`snapshot`] reads and writes snapshots in etcd's file format.
 //! - [`names`] converts etcd's names that are not UTF-8.
@@ -14,4 +13,5 @@ pub mod bootstrap;
 pub mod inventory;
 pub mod names;
 pub mod snapshot;
+pub mod start;
 pub mod takeover;

@@ -25,6 +25,9 @@ pub enum PemError {
         "holds a certificate in an unsupported form in section {0}: convert it to a CERTIFICATE section with openssl"
     )]
     WrappedCertificate(usize),
+    /// A DER file, or one in another encoding, was joined to the sections.
+    #[error("mixes PEM with binary data or another encoding: save all parts as PEM in UTF-8")]
+    Mixed,
     /// The file should have a certificate.
     #[error("holds no certificate: it must be PEM with a CERTIFICATE section")]
     NoCertificate,
@@ -33,6 +36,9 @@ pub enum PemError {
 /// All sections of a file.
 pub fn sections(file: &[u8]) -> Result<Vec<Pem>, PemError> {
     let (text, _) = decode_lossy(file);
+    if text.contains(BEGIN) && has_unread_part(file, &text) {
+        return Err(PemError::Mixed);
+    }
     // The parser would take a blank line for the end of a section's headers.
     let lines = text.lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -59,6 +65,15 @@ pub fn certificates(file: &[u8]) -> Result<Vec<Vec<u8>>, PemError> {
         true => Err(PemError::NoCertificate),
         false => Ok(found),
     }
+}
+
+/// Whether a part would pass for a comment only because it is not text in the file's encoding.
+fn has_unread_part(file: &[u8], text: &str) -> bool {
+    let is_binary = |it: char| it.is_ascii_control() && !it.is_whitespace();
+    let is_wide = encoding_rs::Encoding::for_bom(file).is_some_and(|it| it.0 != encoding_rs::UTF_8);
+    // Some programs end a text with one of these characters.
+    text.trim_end_matches(['\0', '\u{1a}']).contains(is_binary)
+        || is_wide && file.windows(BEGIN.len()).any(|it| it == BEGIN.as_bytes())
 }
 
 /// Parses the text between one `BEGIN` and the next.
@@ -99,6 +114,24 @@ mod tests {
         for file in files.into_iter().chain([wide, latin]) {
             assert_eq!(certificates(&file).unwrap(), [b"one", b"two"], "{file:?}");
         }
+    }
+
+    #[test]
+    fn parts_in_different_forms_are_refused() {
+        let wide = Vec::from_iter(
+            format!("\u{feff}{TWO}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes),
+        );
+        for part in [&wide[..], b"\x30\x82\x01\x02\x06"] {
+            for file in [
+                [part, ONE.as_bytes()].concat(),
+                [ONE.as_bytes(), part].concat(),
+            ] {
+                assert_eq!(certificates(&file), Err(PemError::Mixed), "{file:?}");
+            }
+        }
+        assert!(certificates(format!("{ONE}\0").as_bytes()).is_ok());
     }
 
     #[test]

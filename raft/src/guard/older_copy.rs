@@ -60,8 +60,10 @@ impl DataLocation {
     /// Replaces the note by the marker that makes the revision jump. The member can't tell which writes
     /// are lost: the voters that remember its acknowledgements may lack later ones.
     pub(super) fn accept_rollback(&self) -> Result<(), OpenError> {
-        let marked = Marker::RolledBack.write(&self.parent, "0\n");
-        marked.map_err(|error| self.failed(error))?;
+        if !Marker::RolledBack.path(&self.parent).exists() {
+            let marked = Marker::RolledBack.write(&self.parent, "0\n");
+            marked.map_err(|error| self.failed(error))?;
+        }
         self.accept()
     }
 

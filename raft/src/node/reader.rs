@@ -1,5 +1,6 @@
-//! Reads the log of a member that is not running. A start needs it to know which entries the member
-//! has accepted since it has taken over etcd's data, and whom `--force-new-cluster` would remove.
+//! Reads the log of a member that is not running. Startup uses this if it finds etcd's data next to
+//! the log: startup then needs to know which entries the member has accepted since it was migrated
+//! from etcd.
 
 use super::log_builder::Silent;
 use crate::{
@@ -8,8 +9,7 @@ use crate::{
 };
 use openraft::RaftLogReader as _;
 use std::{io, ops::Range, path::Path, sync::Arc};
-use sternpost_proto::internal::{self, log_entry::Payload};
-use sternpost_storage::ReadView;
+use sternpost_proto::internal;
 use tokio::runtime::{Builder, Runtime};
 
 /// An existing log. Its methods block, so it must not be used on a Tokio runtime.
@@ -19,7 +19,6 @@ pub struct LogReader {
     /// The log's directory, for error messages.
     dir: String,
     vote: (u64, u64),
-    member: u64,
 }
 
 impl LogReader {
@@ -43,7 +42,6 @@ impl LogReader {
             runtime,
             dir: dir.display().to_string(),
             vote: vote.map_or((0, 0), |vote| (vote.term, vote.node_id)),
-            member: found.identity.member_id,
         })
     }
 
@@ -73,28 +71,6 @@ impl LogReader {
             }
         }
         Ok(())
-    }
-
-    /// Whether another member votes after the last entry. `stored` is the state of the store.
-    pub fn has_other_voters(&mut self, stored: &ReadView) -> Result<bool, OpenError> {
-        let own = self.member;
-        let mut members = stored.members().iter();
-        let mut has_others =
-            members.any(|(id, it)| id.0 != own && !it.is_learner && !it.is_joining);
-        let applied = stored.applied().map(|it| it.index);
-        self.each(&mut |entry| {
-            let membership = match entry.payload {
-                Some(Payload::Membership(membership)) => Some(membership),
-                Some(Payload::EtcdChange(change)) => change.membership,
-                _ => None,
-            };
-            if let Some(membership) =
-                membership.filter(|_| entry.log_id.map(|it| it.index) > applied)
-            {
-                has_others = membership.configs.iter().any(|it| it.ids != [own]);
-            }
-        })?;
-        Ok(has_others)
     }
 
     fn open_error(&self, error: &io::Error) -> OpenError {

@@ -7,10 +7,12 @@ use crate::{
     services::Services,
 };
 use anyhow::anyhow;
+use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use sternpost_auth::{Credentials, Passwords, RawCredential};
 use sternpost_config::Config;
 use sternpost_proto::etcdserverpb as pb;
+use sternpost_storage::layout::{self, Marker};
 use tonic::Status;
 
 const ROOT: &str = "root";
@@ -65,22 +67,57 @@ impl RootPassword {
         }
     }
 
+    /// The flag acts once for each password. Otherwise a restart would undo a later change.
     async fn try_reconcile(&self, services: Arc<Services>) -> Result<(), Status> {
-        let hash = match services.member.node.reads().view().auth().user(ROOT) {
-            Some(root) if !root.no_password => root.password_hash.clone(),
-            _ => return Ok(()),
-        };
-        let is_same = services.passwords.verify(self.0.clone(), Some(hash)).await;
-        if is_same.map_err(ApiError::from)? {
+        let config = &services.member.config;
+        let (dir, resets) = (
+            layout::member(&config.data_dir),
+            config.sternpost_reset_root_password,
+        );
+        let Some(hash) = root_hash(&services) else {
             return Ok(());
+        };
+        let is_same = self.matches(&services, Some(hash)).await?;
+        let applied = Marker::PasswordReset.read(&dir)?;
+        if !resets {
+            Marker::PasswordReset.remove(&dir)?;
+        } else if !self
+            .matches(
+                &services,
+                applied.clone().filter(|it| !it.is_empty()).map(Bytes::from),
+            )
+            .await?
+        {
+            // A member that joins takes the cluster as it is.
+            let acts = !is_same && applied.is_none_or(|it| !it.is_empty());
+            if acts {
+                self.reset(services.clone()).await?;
+            }
+            let hash = services
+                .passwords
+                .hash(self.0.clone())
+                .await
+                .map_err(ApiError::from)?;
+            Marker::PasswordReset.write(&dir, &String::from_utf8_lossy(&hash))?;
+            if acts {
+                return Ok(());
+            }
         }
-        if !services.member.config.sternpost_reset_root_password {
+        if !is_same {
             tracing::warn!(
                 "the root password differs from --sternpost-root-password-file: put the earlier password back into the file, \
-                 or start with --sternpost-reset-root-password (in the chart: auth.rbac.resetRootPassword)"
+                 or start with --sternpost-reset-root-password (in the chart: auth.rbac.resetRootPassword), which acts \
+                 again only after a start without it"
             );
-            return Ok(());
         }
+        Ok(())
+    }
+
+    async fn matches(&self, services: &Services, hash: Option<Bytes>) -> Result<bool, ApiError> {
+        Ok(hash.is_some() && services.passwords.verify(self.0.clone(), hash).await?)
+    }
+
+    async fn reset(&self, services: Arc<Services>) -> Result<(), Status> {
         let request = pb::AuthUserChangePasswordRequest {
             name: ROOT.to_owned(),
             password: self.0.clone(),
@@ -120,6 +157,13 @@ impl RootPassword {
                 .map(drop),
         }
     }
+}
+
+/// `None` if `root` has no password.
+fn root_hash(services: &Services) -> Option<Bytes> {
+    let view = services.member.node.reads().view();
+    let root = view.auth().user(ROOT).filter(|it| !it.no_password)?;
+    Some(root.password_hash.clone())
 }
 
 /// An actor that is `root` by name, like a client with root's certificate. While authentication is

@@ -76,10 +76,11 @@ pub async fn run(proposer: Arc<Proposer>, published: CancellationToken) {
 
 async fn jump_if_rolled_back(proposer: &Proposer) -> io::Result<()> {
     let dir = layout::member(&proposer.member.config.data_dir);
-    let Some(text) = Marker::RolledBack.read(&dir)? else {
+    if !Marker::RolledBack.path(&dir).exists() {
         return Ok(());
-    };
+    }
     wait_for_level(proposer).await;
+    let text = Marker::RolledBack.read(&dir)?.unwrap_or_default();
     let jump = DueJump {
         known_revision: text.trim().parse().unwrap_or(0),
         compacts: true,
@@ -88,7 +89,11 @@ async fn jump_if_rolled_back(proposer: &Proposer) -> io::Result<()> {
         sleep(RETRY_INTERVAL).await;
     }
     proposer.member.node.raise_term().await;
-    Marker::RolledBack.remove(&dir)
+    // Another rollback may have been recorded meanwhile.
+    if Marker::RolledBack.read(&dir)? == Some(text) {
+        Marker::RolledBack.remove(&dir)?;
+    }
+    Ok(())
 }
 
 async fn wait_for_level(proposer: &Proposer) {

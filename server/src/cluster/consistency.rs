@@ -400,7 +400,7 @@ fn check_digests_match(found: &[(u64, u32)], position: &str) -> anyhow::Result<(
 
 fn voters(view: &ReadView) -> Vec<u64> {
     let members = view.members().iter();
-    let voters = members.filter(|(_, record)| !record.is_learner && !record.is_joining);
+    let voters = members.filter(|(_, record)| record.votes());
     voters.map(|(id, _)| id.0).collect()
 }
 

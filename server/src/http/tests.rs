@@ -28,7 +28,8 @@ impl Fixture {
             data_dir: files.path().join("data"),
             ..Config::default()
         };
-        let dir = DataDir::open(&config).unwrap();
+        let dir = DataDir::lock(&config).unwrap();
+        dir.prepare().unwrap();
         let metrics = Metrics::default();
         let role = Arc::default();
         let members = GrpcTransport::plain(config.election_timeout);

@@ -38,6 +38,11 @@ pub fn request_recovery(member: &Path, known: i64) -> io::Result<()> {
     Marker::Recover.write(member, &format!("{known}\n"))
 }
 
+/// Whether this process has restarted itself, so that no flag is left over.
+pub fn is_resumed() -> bool {
+    env::var_os(FORCED).is_some()
+}
+
 /// After a re-execution, applies the `--force-new-cluster` override from the environment.
 pub fn resume(config: &mut Config) {
     if let Ok(forced) = env::var(FORCED) {

@@ -8,9 +8,9 @@ use super::staged_restore::{self, StagedRestore};
 use crate::backup::{BackupPlan, list_catalog, own_hosts};
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::BoxFuture;
-use std::{fs, time::Duration};
+use std::time::Duration;
 use sternpost_autojoin::Archive;
-use sternpost_backup::{Catalog, Location, Repository, Timeline, lineage};
+use sternpost_backup::{Catalog, Repository, Timeline, lineage};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
 use sternpost_raft::RaftNode;
@@ -65,12 +65,7 @@ impl MemberArchive {
 #[tonic::async_trait]
 impl Archive for MemberArchive {
     async fn find_end(&self) -> anyhow::Result<FindArchiveEndResponse> {
-        // Only a member that has taken backups has created their directory.
-        let exists = |plan: &BackupPlan| match &plan.location {
-            Location::Directory(path) => fs::exists(path).unwrap_or(true),
-            Location::Bucket { .. } => true,
-        };
-        let Some(plan) = BackupPlan::new(&self.config)?.filter(exists) else {
+        let Some(plan) = BackupPlan::new(&self.config)?.filter(|it| it.location.may_exist()) else {
             return Ok(FindArchiveEndResponse::default());
         };
         let cluster_id = self.node.identity().cluster_id;

@@ -1,14 +1,18 @@
-//! Decides whether a cluster that `--sternpost-join` bootstraps starts empty or from a backup.
+//! Decides whether a new cluster starts empty, from a backup, or not at all.
 //!
-//! Only the elected founder does this, so no member has data. During a restore, it keeps answering
+//! With `--sternpost-join`, only the elected founder does this. During a restore, it keeps answering
 //! probes and surveying the others. The result is installed only if it is still elected afterwards.
 
 use super::staged_restore::{self, StagedRestore};
 use crate::backup::own_hosts;
 use anyhow::{anyhow, bail};
 use std::time::{Duration, Instant};
-use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope, Timeline};
+use sternpost_backup::{
+    BackupPlan, Catalog, Location, Repository, Scope, Timeline,
+    lineage::{self, Branch},
+};
 use sternpost_config::{Config, IfBackupsExist};
+use sternpost_storage::{StorageOptions, layout, offline::Replay};
 
 /// The pause after a failure. Each attempt may download a whole backup.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -16,6 +20,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 const CHOICES: &str = "set --sternpost-restore-url (in the chart: restore.url) to restore a backup, \
     or --sternpost-if-backups-exist=ignore (restore.ifBackupsExist) to start empty";
+const CHOICES_WITHOUT_JOIN: &str = "stop this member and restore a backup with `sternpost snapshot restore`, \
+    or set --sternpost-if-backups-exist=ignore to start empty";
+const CHOICE_WITH_URL: &str = "or set --sternpost-if-backups-exist=ignore (in the chart: restore.ifBackupsExist) \
+    to restore without this check";
+const REPEATED: &str = "--sternpost-restore-url names a state that this cluster was restored from before, and \
+    --sternpost-backup-url has its later writes: set --sternpost-restore-url to that location to get them back, or \
+    --sternpost-if-backups-exist=ignore to give them up (in the chart: restore.url, restore.ifBackupsExist)";
 
 /// The data of a new cluster. Dropping it ends a running restore.
 pub struct InitialData<'a> {
@@ -26,9 +37,16 @@ pub struct InitialData<'a> {
 enum State {
     Undecided,
     Empty,
-    Restoring(StagedRestore),
+    /// With the states that this cluster's backups were restored from.
+    Restoring(StagedRestore, Vec<Source>),
+    Restored(StagedRestore),
+    /// `--sternpost-restore-url` is left over from an earlier restore.
+    Repeated,
     Failed(String, Instant),
 }
+
+/// The timeline, log index and revision of a restored state. A snapshot of etcd has only a revision.
+type Source = (u64, u64, i64);
 
 impl<'a> InitialData<'a> {
     /// Checks the flags.
@@ -40,11 +58,12 @@ impl<'a> InitialData<'a> {
         if !url.is_empty() {
             Location::parse(url).map_err(|error| anyhow!("--sternpost-restore-url: {error}"))?;
         }
-        let is_unused = url.is_empty() && policy == IfBackupsExist::Ignore;
-        if !is_unused && config.sternpost_join.is_empty() {
-            bail!("--sternpost-restore-url and --sternpost-if-backups-exist need --sternpost-join");
-        }
         let may_restore = !url.is_empty() || policy == IfBackupsExist::Restore;
+        if may_restore && config.sternpost_join.is_empty() {
+            bail!(
+                "--sternpost-restore-url and --sternpost-if-backups-exist=restore need --sternpost-join"
+            );
+        }
         if may_restore && !config.wal_dir.as_os_str().is_empty() {
             bail!(
                 "a member with --wal-dir can't restore at its start: run `sternpost snapshot restore`"
@@ -52,7 +71,7 @@ impl<'a> InitialData<'a> {
         }
         Ok(Self {
             config,
-            state: if is_unused {
+            state: if url.is_empty() && !looks_at_backups(config) {
                 State::Empty
             } else {
                 State::Undecided
@@ -60,15 +79,21 @@ impl<'a> InitialData<'a> {
         })
     }
 
+    /// Why a member without `--sternpost-join` must not found a cluster.
+    pub async fn obstacle(&self) -> Option<String> {
+        self.decide().await.err().map(|why| why.to_string())
+    }
+
     /// Takes the next step. Succeeds only without waiting, so that the caller's last survey is
     /// recent. The error describes the progress or the problem.
     pub async fn prepare(&mut self) -> Result<(), String> {
         let next = match &mut self.state {
-            State::Empty => return Ok(()),
+            State::Empty | State::Restored(_) => return Ok(()),
+            State::Repeated => return Err(REPEATED.to_owned()),
             State::Failed(why, at) if at.elapsed() < RETRY_AFTER => return Err(why.clone()),
             State::Undecided | State::Failed(..) => self.decide().await,
-            State::Restoring(restore) => match restore.is_done() {
-                Ok(true) => return Ok(()),
+            State::Restoring(restore, _) => match restore.is_done() {
+                Ok(true) => std::mem::replace(&mut self.state, State::Undecided).checked(),
                 Ok(false) => return Err(format!("restoring a backup: {}", restore.progress())),
                 Err(why) => Err(why),
             },
@@ -80,7 +105,7 @@ impl<'a> InitialData<'a> {
     /// Moves restored data into the vacant data directory. Returns whether there was any.
     pub fn install(&self) -> anyhow::Result<bool> {
         match &self.state {
-            State::Restoring(done) => {
+            State::Restored(done) => {
                 staged_restore::install(self.config, &done.staging).map(|()| true)
             }
             _ => Ok(false),
@@ -89,18 +114,17 @@ impl<'a> InitialData<'a> {
 
     async fn decide(&self) -> anyhow::Result<State> {
         let config = self.config;
-        if !config.sternpost_restore_url.is_empty() {
-            return self.restore(&config.sternpost_restore_url, None);
-        }
-        let Some(plan) = BackupPlan::new(config)? else {
-            return Ok(State::Empty);
+        let choices = match (
+            config.sternpost_join.is_empty(),
+            config.sternpost_restore_url.is_empty(),
+        ) {
+            (true, _) => CHOICES_WITHOUT_JOIN,
+            (false, true) => CHOICES,
+            (false, false) => CHOICE_WITH_URL,
         };
-        let listing = async { Catalog::load(&Repository::create(&plan.location)?, None).await };
-        let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await;
-        let listed = listed.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let mut catalog = listed.map_err(|error| {
+        let mut catalog = list(config).await.map_err(|error| {
             anyhow!(
-                "can't look for backups in --sternpost-backup-url: {error}; repair that, {CHOICES}"
+                "can't look for backups in --sternpost-backup-url: {error}; repair that, {choices}"
             )
         })?;
         let hosts = own_hosts(config);
@@ -114,27 +138,82 @@ impl<'a> InitialData<'a> {
             catalog.timelines.retain(|it| !it.is_unfinished());
         }
         match catalog.current(&Scope::default())[..] {
+            ref own if !config.sternpost_restore_url.is_empty() => {
+                let earlier = own
+                    .iter()
+                    .filter(|it| !it.is_unfinished())
+                    .flat_map(|it| sources(&it.lineage));
+                self.restore(&config.sternpost_restore_url, None, earlier.collect())
+            }
             [] if doubtful.is_empty() => Ok(State::Empty),
             [] => Err(anyhow!(
-                "no member has data, but --sternpost-backup-url has backups from other addresses (timelines {doubtful:?}): {CHOICES}"
+                "no member has data, but --sternpost-backup-url has backups from other addresses (timelines {doubtful:?}): {choices}"
             )),
             [only] if restores && only.was_taken_at(&hosts) == Some(true) => {
-                self.restore(&config.sternpost_backup_url, Some(only.id))
+                self.restore(&config.sternpost_backup_url, Some(only.id), Vec::new())
             }
             ref found => {
                 let ids: Vec<u64> = found.iter().map(|it| it.id).collect();
                 Err(anyhow!(
-                    "no member has data, but --sternpost-backup-url has backups that may be this cluster's (timelines {ids:?}): {CHOICES}"
+                    "no member has data, but --sternpost-backup-url has backups that may be this cluster's (timelines {ids:?}): {choices}"
                 ))
             }
         }
     }
 
-    fn restore(&self, url: &str, timeline: Option<u64>) -> anyhow::Result<State> {
+    fn restore(
+        &self,
+        url: &str,
+        timeline: Option<u64>,
+        earlier: Vec<Source>,
+    ) -> anyhow::Result<State> {
         let mut options = self.config.sternpost_restore_options.clone();
         options.extend(timeline.map(|id| format!("timeline={id}")));
-        StagedRestore::start(self.config, url, &options).map(State::Restoring)
+        StagedRestore::start(self.config, url, &options).map(|it| State::Restoring(it, earlier))
     }
+}
+
+impl State {
+    /// The state after a restore has finished.
+    fn checked(self) -> anyhow::Result<Self> {
+        let Self::Restoring(done, earlier) = self else {
+            return Ok(self);
+        };
+        let store = layout::store(&layout::staged_member(&done.staging));
+        let view = Replay::open(Some(&StorageOptions::for_import(&store)))?.finish();
+        let source = sources(&lineage::of(view.lineage(), 0)).next();
+        Ok(if source.is_some_and(|it| earlier.contains(&it)) {
+            Self::Repeated
+        } else {
+            Self::Restored(done)
+        })
+    }
+}
+
+/// The state that each restore in a lineage has continued, the newest first.
+fn sources(lineage: &[Branch]) -> impl Iterator<Item = Source> {
+    let parents = lineage.iter().skip(1).map(|it| it.timeline).chain([0]);
+    let restores = lineage
+        .iter()
+        .zip(parents)
+        .filter(|it| it.0.cause == "restored");
+    restores.map(|(own, parent)| (parent, own.parent_index, own.parent_revision))
+}
+
+fn looks_at_backups(config: &Config) -> bool {
+    !config.sternpost_backup_url.is_empty()
+        && config.sternpost_if_backups_exist != IfBackupsExist::Ignore
+}
+
+/// The backups that count.
+async fn list(config: &Config) -> anyhow::Result<Catalog> {
+    let plan =
+        BackupPlan::new(config)?.filter(|it| looks_at_backups(config) && it.location.may_exist());
+    let Some(plan) = plan else {
+        return Ok(Catalog::default());
+    };
+    let repository = Repository::open(&plan.location)?;
+    tokio::time::timeout(LIST_TIMEOUT, Catalog::load(&repository, None)).await?
 }
 
 /// Whether both the backups and this process have the names of Kubernetes services. Those outlive

@@ -6,40 +6,29 @@
 //! all later ones start from a snapshot, so the change needs no log entry.
 
 use crate::{cluster, member::restart};
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use chrono::Utc;
 use std::{io, time::Duration};
 use sternpost_backup::unused_revision;
 use sternpost_config::Config;
-use sternpost_datadir::bootstrap::DataDir;
+use sternpost_datadir::{bootstrap::DataDir, start::BY_FLAG};
 use sternpost_process::descriptors;
-use sternpost_raft::{LogReader, RaftNode, Stores, purge_log};
-use sternpost_storage::{Importer, StorageOptions, offline::Replay};
+use sternpost_raft::{RaftNode, Stores, purge_log};
+use sternpost_storage::{Importer, StorageOptions};
 use tokio::runtime::Builder;
 
 /// How often to check whether the log is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The known revision of a recovery that only `--force-new-cluster` has requested.
-const BY_FLAG: i64 = -1;
-
-/// Executes a recovery that `cluster recover` or `--force-new-cluster` has requested, and returns
-/// whether there was one. `open` opens the node.
-pub fn if_requested(
+/// Executes a recovery that `cluster recover` or `--force-new-cluster` has requested. `open` opens the
+/// node.
+pub fn recover(
     config: &Config,
     dir: &DataDir,
     open: impl FnOnce(&Config) -> anyhow::Result<RaftNode>,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<()> {
     let failed = |error: &dyn std::fmt::Display| anyhow!("can't recover the cluster: {error}");
     let requested = restart::requested_recovery(&dir.member).map_err(|error| failed(&error))?;
-    if requested.is_none() && !is_forced_break(config, dir)? {
-        return Ok(false);
-    }
-    // The flag is gone, and the start that had it ended before it had changed anything.
-    if requested == Some(BY_FLAG) && !config.force_new_cluster && has_other_voters(config, dir)? {
-        restart::end_recovery(&dir.member).map_err(|error| failed(&error))?;
-        return Ok(false);
-    }
     let known = requested.unwrap_or(BY_FLAG);
     // Once the node is open, the data no longer shows that it has had other voters.
     restart::request_recovery(&dir.member, known).map_err(|error| failed(&error))?;
@@ -69,26 +58,7 @@ pub fn if_requested(
         revision,
         "membership: raised the revision and compacted the history"
     );
-    Ok(true)
-}
-
-/// Whether `--force-new-cluster` may leave writes behind, or the operator says so.
-fn is_forced_break(config: &Config, dir: &DataDir) -> anyhow::Result<bool> {
-    match config.sternpost_raise_revision {
-        _ if !config.force_new_cluster => Ok(false),
-        Some(true) if !dir.initialized => bail!(
-            "--sternpost-raise-revision: {} has no data; correct --data-dir, or run `sternpost snapshot restore`",
-            config.data_dir.display()
-        ),
-        Some(raises) => Ok(raises),
-        None if !dir.initialized => Ok(false),
-        None => has_other_voters(config, dir),
-    }
-}
-
-fn has_other_voters(config: &Config, dir: &DataDir) -> anyhow::Result<bool> {
-    let stored = Replay::open(Some(&store_options(config, dir)?))?.finish();
-    Ok(LogReader::open(&dir.wal)?.has_other_voters(&stored)?)
+    Ok(())
 }
 
 fn store_options(config: &Config, dir: &DataDir) -> io::Result<StorageOptions> {

@@ -12,8 +12,6 @@ use std::{
 use sternpost_config::{Config, join_urls};
 use sternpost_storage::layout;
 
-/// The restored data directory, below the staging directory.
-const DATA: &str = "data";
 /// The child's messages.
 const OUTPUT: &str = "output";
 
@@ -41,7 +39,7 @@ impl StagedRestore {
         let child = Command::new("/proc/self/exe")
             .arg0("sternpost")
             .args(["snapshot", "restore", url, "--data-dir"])
-            .arg(staging.join(DATA))
+            .arg(layout::staged_data(&staging))
             .args(
                 member_options(config)
                     .iter()
@@ -89,11 +87,6 @@ pub fn discard(staging: &Path) {
     let _ = fs::remove_dir_all(staging);
 }
 
-/// Whether a directory has the data of a finished restore.
-pub fn has_data(staging: &Path) -> bool {
-    layout::member(&staging.join(DATA)).exists()
-}
-
 /// Moves the data of a finished restore into the vacant data directory.
 pub fn install(config: &Config, staging: &Path) -> anyhow::Result<()> {
     let failed = |error: io::Error| anyhow!("can't install the restored data: {error}");
@@ -101,7 +94,7 @@ pub fn install(config: &Config, staging: &Path) -> anyhow::Result<()> {
     if member.exists() {
         fs::rename(&member, staging.join("vacant")).map_err(failed)?;
     }
-    layout::rename(&layout::member(&staging.join(DATA)), &member).map_err(failed)?;
+    layout::rename(&layout::staged_member(staging), &member).map_err(failed)?;
     tracing::warn!(
         output = output(staging),
         "membership: restored the cluster from a backup"

@@ -1,4 +1,4 @@
-//! `--check-config`: runs all startup checks that need neither a socket nor the data directory.
+//! `--check-config`: runs all startup checks that need no socket and change no file.
 
 use super::report;
 use crate::{api::RootPassword, backup::BackupPlan, recovery::InitialData};
@@ -6,7 +6,10 @@ use anyhow::anyhow;
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf, time::UNIX_EPOCH};
 use sternpost_auth::Tokens;
 use sternpost_config::{Config, ConfigMessage, join_urls};
-use sternpost_datadir::bootstrap;
+use sternpost_datadir::{
+    bootstrap,
+    start::{Decision, Survey, decide},
+};
 use sternpost_process::logging;
 use sternpost_tls::Tls;
 
@@ -21,6 +24,7 @@ pub fn run(mut config: Config) -> anyhow::Result<String> {
         join_urls(&config.listen_peer_urls),
         config.data_dir.display()
     );
+    let first_step = first_step(&config)?;
     let backups = BackupPlan::new(&config)?;
     if let Some(mistake) = backups.and_then(|it| it.location.mistake(&config.data_dir)) {
         eprintln!("warning: --sternpost-backup-url {mistake}");
@@ -32,7 +36,16 @@ pub fn run(mut config: Config) -> anyhow::Result<String> {
     Tokens::load(&config)?;
     InitialData::new(&config)?;
     RootPassword::read(&config)?;
-    Ok(found)
+    Ok(found + &first_step)
+}
+
+/// The check may run as a user who can't read the data.
+fn first_step(config: &Config) -> anyhow::Result<String> {
+    match Survey::default().look(config).map(|facts| decide(&facts)) {
+        Ok(Decision::Refuse(why)) => Err(why.error(config)),
+        Ok(step) => Ok(format!("At its start, the member {}.\n", step.text())),
+        Err(error) => Ok(format!("The data directory was not checked: {error}.\n")),
+    }
 }
 
 /// Prints why the flags are refused, and returns the exit code.

@@ -16,7 +16,6 @@ use std::{
 };
 use sternpost_autojoin::{Candidate, PeerRoutes, StepLog, Supervisor};
 use sternpost_config::Config;
-use sternpost_datadir::bootstrap::VacantDir;
 use sternpost_metrics::Metrics;
 use sternpost_raft::{Bootstrap, Identity, RaftNode};
 use sternpost_tls::Tls;
@@ -55,11 +54,11 @@ impl AutoJoin {
     pub fn wait(
         &self,
         config: &Config,
-        (dir, data): (&VacantDir, &mut InitialData<'_>),
+        (is_retired, data): (bool, &mut InitialData<'_>),
         sockets: Sockets,
         (tls, metrics, signals): (&Tls, &Metrics, &mut Option<Signals>),
     ) -> anyhow::Result<ControlFlow<SignalKind, Joined>> {
-        let candidate = Candidate::new(config, tls.outgoing.clone(), dir.is_retired);
+        let candidate = Candidate::new(config, tls.outgoing.clone(), is_retired);
         let runtime = super::runtime()?;
         let waited = runtime.block_on(async {
             let signals = signals.insert(Signals::new(config.log_level)?);

@@ -59,9 +59,10 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
         eprintln!("can't handle signals: {error}");
         return 1;
     }
-    let variables: Vec<(String, String)> = env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
+    let say = |name: &String| eprintln!("the variable {name} is not UTF-8 text: correct it");
+    let Ok(variables) = variables().inspect_err(say) else {
+        return 2;
+    };
     let (config, notices) = match sternpost_config::load(arguments, &variables) {
         Ok(loaded) if loaded.check_only => return check_config(loaded),
         Ok(loaded) => (loaded.config, loaded.notices),
@@ -171,6 +172,16 @@ fn check_config(loaded: Loaded) -> i32 {
     }
 }
 
+/// The variables that are text. Fails with the name of a setting that isn't.
+fn variables() -> Result<Vec<(String, String)>, String> {
+    let named = env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+    let read = named.filter_map(|(name, value)| match value.into_string() {
+        Ok(value) => Some(Ok((name, value))),
+        Err(_) => name.starts_with("ETCD_").then_some(Err(name)),
+    });
+    read.collect()
+}
+
 /// Locks the process's memory if `--memory-mlock` is set, so that it is not swapped out. Pages that
 /// are reserved but unused are not faulted in.
 fn lock_memory(config: &Config) -> anyhow::Result<()> {
@@ -212,7 +223,7 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
         dir,
         sockets,
         signals,
-    } = match starter.decide(config)? {
+    } = match starter.run(config)? {
         ControlFlow::Continue(decided) => decided,
         ControlFlow::Break(signal) => return Ok(ExitReason::Signal(signal)),
     };

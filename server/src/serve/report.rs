@@ -61,7 +61,7 @@ pub fn listening(kind: &str, urls: &[Url]) {
 }
 
 /// Logs versions and settings.
-pub fn starting(config: &Config, dir: &DataDir) {
+pub fn starting(config: &Config, dir: &DataDir, has_data: bool) {
     let cluster: Vec<String> = config
         .initial_cluster
         .iter()
@@ -75,7 +75,7 @@ pub fn starting(config: &Config, dir: &DataDir) {
         "go-os" = std::env::consts::OS,
         "go-arch" = version::arch(),
         "max-cpu-available" = std::thread::available_parallelism().map_or(1, usize::from),
-        "member-initialized" = dir.initialized,
+        "member-initialized" = has_data,
         name = config.name,
         "data-dir" = %config.data_dir.display(),
         "wal-dir" = %config.wal_dir.display(),

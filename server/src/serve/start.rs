@@ -1,6 +1,6 @@
-//! Decides how a member starts.
+//! Takes the steps of a start, which `sternpost_datadir::start` decides on.
 //!
-//! [`Starter::decide`] finishes all waiting, restoring and revision raising. Its result no longer
+//! [`Starter::run`] finishes all waiting, restoring and revision raising. Its result no longer
 //! changes, so `serve` only opens the node, wires the services and runs them.
 
 use super::{
@@ -11,20 +11,30 @@ use super::{
     sockets::Sockets,
 };
 use crate::{
-    member::NodeObserver,
+    member::{NodeObserver, restart},
     recovery::{InitialData, raise_revision, staged_restore},
 };
 use std::{
+    io,
     ops::ControlFlow::{self, Break, Continue},
     sync::Arc,
+    thread,
+    time::Duration,
 };
 use sternpost_config::Config;
-use sternpost_datadir::bootstrap::{self, DataDir, VacantDir};
+use sternpost_datadir::{
+    bootstrap::{self, DataDir},
+    start::{Decision, Facts, Survey, decide},
+    takeover::TakeoverError,
+};
 use sternpost_metrics::Metrics;
 use sternpost_raft::Bootstrap;
-use sternpost_storage::layout;
+use sternpost_storage::layout::{self, Marker};
 use sternpost_tls::Tls;
 use tokio::signal::unix::SignalKind;
+
+/// The pause before an empty member looks at the backups and the other members again.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// How a member starts.
 pub enum Start {
@@ -67,101 +77,260 @@ pub struct Starter<'a> {
     pub join: Option<&'a AutoJoin>,
 }
 
-/// The result of preparing the data directory for `--sternpost-join`.
-enum Prepared {
-    /// The directory alone says how the member starts.
-    AsFound,
-    /// The restore of a `cluster recover` was installed.
-    Restored,
-    /// The process is a new member.
-    Joined(Joined),
+/// A start between two steps.
+struct Starting {
+    config: Config,
+    dir: DataDir,
+    survey: Survey,
+    /// `None` after a wait, which must refuse clients.
+    sockets: Option<Sockets>,
+    signals: Option<Signals>,
+    /// Whether the settings have `--force-new-cluster`, which a restart by the process itself hides.
+    may_have_force: bool,
+    is_recovered: bool,
+    /// This start has restored `--sternpost-restore-url`.
+    is_restored: bool,
+}
+
+/// What follows a step.
+enum Next {
+    Look,
+    Open(Start),
+    Exit(SignalKind),
 }
 
 impl Starter<'_> {
     /// Blocks until the member can start, or a signal ends the wait.
-    pub fn decide(&self, mut config: Config) -> anyhow::Result<ControlFlow<SignalKind, Decided>> {
-        let data = InitialData::new(&config)?;
-        let (mut sockets, mut signals) = (Some(Sockets::bind(&config, self.tls)?), None);
-        let prepared = match self.prepare(&config, data, &mut sockets, &mut signals)? {
-            Continue(prepared) => prepared,
-            Break(signal) => return Ok(Break(signal)),
-        };
-        let sockets = sockets.map_or_else(|| Sockets::bind(&config, self.tls), Ok)?;
-        let dir = DataDir::open(&config)?;
-        bootstrap::discover(&mut config, &dir)?;
-        report::starting(&config, &dir);
-        let is_raised = raise_revision::if_requested(&config, &dir, |config| {
-            let (bootstrap, observer) = (bootstrap::restart(config), self.observer.clone());
-            let opened = (self.peers).open(bootstrap, (config, &dir), self.metrics, observer);
-            Ok(opened?.0)
-        })?;
-        // The member is the only one now, and has begun its timeline.
-        config.force_new_cluster &= !is_raised;
-        let start = match prepared {
-            _ if is_raised => Start::Recovered,
-            Prepared::Restored => Start::Recovered,
-            Prepared::Joined(Joined::Native(bootstrap)) => Start::New(bootstrap),
-            Prepared::Joined(Joined::Mixed(identity)) => {
-                bootstrap::prepare_mixed(&dir, identity)?;
-                Start::New(Bootstrap::Join { identity })
-            }
-            Prepared::AsFound if dir.initialized => Start::Existing,
-            Prepared::AsFound => Start::New(self.peers.identify(&config, &dir)?),
-        };
-        Ok(Continue(Decided {
-            start,
+    pub fn run(&self, config: Config) -> anyhow::Result<ControlFlow<SignalKind, Decided>> {
+        InitialData::new(&config)?;
+        let mut state = Starting {
+            sockets: Some(Sockets::bind(&config, self.tls)?),
+            dir: DataDir::lock(&config)?,
+            survey: Survey::default(),
+            signals: None,
+            may_have_force: config.force_new_cluster || restart::is_resumed(),
+            is_recovered: false,
+            is_restored: false,
             config,
-            dir,
-            sockets,
-            signals,
-        }))
+        };
+        // `cluster recover` has asked the members itself.
+        state.survey.others_run = restart::is_resumed().then_some(false);
+        loop {
+            let facts = state.survey.look(&state.config)?;
+            let decision = decide(&facts);
+            tracing::debug!(?facts, "start: this member {}", decision.text());
+            match self.step(decision, &facts, &mut state)? {
+                Next::Look => {}
+                Next::Open(start) => return self.finish(start, state).map(Continue),
+                Next::Exit(signal) => return Ok(Break(signal)),
+            }
+        }
     }
 
-    /// With `--sternpost-join` and no usable data, installs a restore or waits for the cluster. A
-    /// wait uses up the `sockets`, because it must refuse clients, and installs the `signals`.
-    fn prepare(
+    fn step(
         &self,
-        config: &Config,
-        mut data: InitialData<'_>,
-        sockets: &mut Option<Sockets>,
-        signals: &mut Option<Signals>,
-    ) -> anyhow::Result<ControlFlow<SignalKind, Prepared>> {
-        let Some(join) = self.join else {
-            return Ok(Continue(Prepared::AsFound));
+        decision: Decision,
+        facts: &Facts,
+        state: &mut Starting,
+    ) -> anyhow::Result<Next> {
+        match decision {
+            Decision::Refuse(why) => return Err(why.error(&state.config)),
+            Decision::TakeOver => self.take_over(state)?,
+            Decision::GiveWay => {
+                tracing::warn!(
+                    "this directory has the cluster of a start without settings, which no client has written to: using --initial-cluster instead"
+                );
+                state.replace_data(|_| Ok(()))?;
+            }
+            Decision::Discover => {
+                bootstrap::discover(&mut state.config)?;
+                state.survey.has_discovered = true;
+            }
+            Decision::LookForBackups => {
+                state.survey.has_backups = Some(self.has_backups(&state.config)?)
+            }
+            Decision::AwaitOperator => {
+                // Refuse clients, so that they try another member at once.
+                (state.sockets, state.survey.has_backups) = (None, None);
+                thread::sleep(LOOK_AGAIN_AFTER);
+            }
+            Decision::Found | Decision::Join => {
+                state.announce(false)?;
+                state.bind(self.tls)?;
+                return Ok(Next::Open(Start::New(
+                    self.peers.identify(&state.config, &state.dir)?,
+                )));
+            }
+            Decision::AwaitAdmission => return self.await_admission(facts.is_retired, state),
+            Decision::InstallRecovered => {
+                let recovered = layout::recovered(&state.config.data_dir);
+                state.replace_data(|config| staged_restore::install(config, &recovered))?;
+                state.is_recovered = true;
+            }
+            Decision::AskMembers => {
+                let stored = state.survey.stored.clone().unwrap_or_default();
+                state.survey.others_run = Some(bootstrap::others_run(&stored, &self.peers.grpc));
+            }
+            Decision::IgnoreForce => {
+                tracing::warn!(
+                    "ignoring --force-new-cluster, because this member has no data, or the flag may be left over and other members run: remove the flag; to force the cluster again, stop the others, or start once without the flag"
+                );
+                state.config.force_new_cluster = false;
+            }
+            Decision::Unretire => Marker::Retired.remove(&state.dir.member)?,
+            Decision::CancelRecovery => restart::end_recovery(&state.dir.member)?,
+            Decision::Recover => self.recover(state)?,
+            Decision::Force | Decision::Run => return state.on_own_data().map(Next::Open),
+        }
+        Ok(Next::Look)
+    }
+
+    fn take_over(&self, state: &mut Starting) -> anyhow::Result<()> {
+        let Starting { config, dir, .. } = state;
+        // etcd's log can't be moved out of a separate directory.
+        let may_retire = self.join.is_some()
+            && config.wal_dir.as_os_str().is_empty()
+            && !config.force_new_cluster;
+        match dir.take_over(config) {
+            Err(error)
+                if may_retire
+                    && matches!(error.downcast_ref(), Some(TakeoverError::Removed(_))) =>
+            {
+                tracing::warn!("membership: etcd had removed this member; retiring its data");
+                bootstrap::retire(&dir.member)?;
+            }
+            taken => taken?,
+        }
+        state.survey.has_checked_etcd = true;
+        Ok(())
+    }
+
+    /// The backups of a running cluster don't count: this member may be its last founder to start.
+    fn has_backups(&self, config: &Config) -> anyhow::Result<bool> {
+        let runtime = super::runtime()?;
+        let obstacle = runtime.block_on(InitialData::new(config)?.obstacle());
+        // A DNS lookup that hangs must not delay the start.
+        runtime.shutdown_background();
+        match obstacle {
+            Some(why) if !bootstrap::has_served(config, &self.peers.grpc)? => {
+                tracing::warn!("not founding a cluster: {why}");
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    fn await_admission(&self, is_retired: bool, state: &mut Starting) -> anyhow::Result<Next> {
+        let join = self
+            .join
+            .expect("only a member with --sternpost-join waits for that");
+        let config = state.config.clone();
+        let mut data = InitialData::new(&config)?;
+        state.bind(self.tls)?;
+        let sockets = state.sockets.take().expect("they are bound");
+        let process = (self.tls, self.metrics, &mut state.signals);
+        let joined = match join.wait(&config, (is_retired, &mut data), sockets, process)? {
+            Continue(joined) => joined,
+            Break(signal) => return Ok(Next::Exit(signal)),
         };
-        let recovered = layout::recovered(&config.data_dir);
-        let prepared = match VacantDir::open(config)? {
-            Some(dir) if staged_restore::has_data(&recovered) => {
-                dir.clear(config)?;
-                staged_restore::install(config, &recovered)?;
-                Prepared::Restored
+        let founds = matches!(joined, Joined::Native(Bootstrap::New { .. }));
+        state.is_restored = state.replace_data(|_| Ok(founds && data.install()?))?;
+        if state.is_restored {
+            return Ok(Next::Look);
+        }
+        state.announce(false)?;
+        Ok(Next::Open(Start::New(match joined {
+            Joined::Native(bootstrap) => bootstrap,
+            Joined::Mixed(identity) => {
+                bootstrap::prepare_mixed(&state.dir, identity)?;
+                Bootstrap::Join { identity }
             }
-            Some(dir) => {
-                let sockets = sockets.take().expect("only this wait takes the sockets");
-                let process = (self.tls, self.metrics, signals);
-                let joined = match join.wait(config, (&dir, &mut data), sockets, process)? {
-                    Continue(joined) => joined,
-                    Break(signal) => return Ok(Break(signal)),
-                };
-                dir.clear(config)?;
-                let founds = matches!(joined, Joined::Native(Bootstrap::New { .. }));
-                match founds && data.install()? {
-                    true => Prepared::AsFound,
-                    false => Prepared::Joined(joined),
-                }
-            }
-            None => {
-                if !config.sternpost_restore_url.is_empty() {
-                    tracing::warn!(
-                        "membership: this member has data, so --sternpost-restore-url is ignored; to restore, empty the volumes of all members"
-                    );
-                }
-                Prepared::AsFound
-            }
-        };
-        staged_restore::discard(&recovered);
-        drop(data);
-        staged_restore::discard(&layout::staged_restore(&config.data_dir));
-        Ok(Continue(prepared))
+        })))
+    }
+
+    fn recover(&self, state: &mut Starting) -> anyhow::Result<()> {
+        let dir = &state.dir;
+        dir.prepare()?;
+        raise_revision::recover(&state.config, dir, |config| {
+            let (bootstrap, observer) = (bootstrap::restart(config), self.observer.clone());
+            Ok(self
+                .peers
+                .open(bootstrap, (config, dir), self.metrics, observer)?
+                .0)
+        })?;
+        // The member is the only one now, and has begun its timeline.
+        state.config.force_new_cluster = false;
+        (state.survey.stored, state.is_recovered) = (None, true);
+        Ok(())
+    }
+
+    fn finish(&self, start: Start, mut state: Starting) -> anyhow::Result<Decided> {
+        state.bind(self.tls)?;
+        state.note_flags(&start)?;
+        if self.join.is_some() {
+            staged_restore::discard(&layout::recovered(&state.config.data_dir));
+            staged_restore::discard(&layout::staged_restore(&state.config.data_dir));
+        }
+        Ok(Decided {
+            start,
+            config: state.config,
+            dir: state.dir,
+            sockets: state.sockets.expect("they are bound"),
+            signals: state.signals,
+        })
+    }
+}
+
+impl Starting {
+    fn bind(&mut self, tls: &Tls) -> anyhow::Result<()> {
+        if self.sockets.is_none() {
+            self.sockets = Some(Sockets::bind(&self.config, tls)?);
+        }
+        Ok(())
+    }
+
+    fn replace_data<T>(
+        &mut self,
+        install: impl FnOnce(&Config) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.survey.stored = None;
+        self.dir.replace(&self.config, || install(&self.config))
+    }
+
+    /// Lets later starts tell that a flag for one occasion is left over.
+    fn note_flags(&self, start: &Start) -> io::Result<()> {
+        let (dir, forced) = (&self.dir.member, self.may_have_force.to_string());
+        if Marker::Forced
+            .read(dir)?
+            .map_or(self.may_have_force, |last| last != forced)
+        {
+            Marker::Forced.write(dir, &forced)?;
+        }
+        if self.config.sternpost_reset_root_password
+            && matches!(start, Start::New(Bootstrap::Join { .. }))
+        {
+            Marker::PasswordReset.write(dir, "")?;
+        }
+        Ok(())
+    }
+
+    fn announce(&self, has_data: bool) -> anyhow::Result<()> {
+        self.dir.prepare()?;
+        report::starting(&self.config, &self.dir, has_data);
+        Ok(())
+    }
+
+    fn on_own_data(&self) -> anyhow::Result<Start> {
+        if !self.config.sternpost_restore_url.is_empty() && !self.is_restored {
+            tracing::warn!(
+                "membership: this member has data, so --sternpost-restore-url is ignored; to restore, empty the volumes of all members"
+            );
+        }
+        self.announce(true)?;
+        Ok(if self.is_recovered {
+            Start::Recovered
+        } else {
+            Start::Existing
+        })
     }
 }

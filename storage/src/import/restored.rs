@@ -45,8 +45,10 @@ impl Importer {
         };
         let mut lineage = self.writer.cluster.lineage.to_vec();
         if lineage.is_empty() {
+            let raise = self.jumps.last().filter(|it| it.to == self.revision());
             lineage.push(Timeline {
                 cause: Cause::Restored.into(),
+                parent_revision: raise.map_or(self.revision(), |it| it.from),
                 ..Timeline::default()
             });
         }

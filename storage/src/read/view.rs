@@ -443,10 +443,7 @@ impl ReadView {
             .iter()
             .filter(|it| it.alarm() == pb::AlarmType::Corrupt);
         let is_named = |id| corrupt.clone().any(|it| it.member_id == id);
-        let mut voters = self
-            .members()
-            .iter()
-            .filter(|it| !it.1.is_learner && !it.1.is_joining);
+        let mut voters = self.members().iter().filter(|it| it.1.votes());
         is_named(member) && !voters.all(|(id, _)| is_named(id.0))
     }
 

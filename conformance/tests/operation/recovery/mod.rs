@@ -17,6 +17,7 @@ mod remains;
 mod restored;
 mod site;
 mod sources;
+mod starts;
 mod steps;
 mod world;
 

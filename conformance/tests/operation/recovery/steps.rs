@@ -102,7 +102,9 @@ impl World {
             self.check();
             self.wait_archived();
             self.wipe_all();
-            self.start_all(&[format!("--sternpost-restore-url={url}")]);
+            // Otherwise the second restore counts as a leftover flag.
+            let repeats = "--sternpost-if-backups-exist=ignore".to_owned();
+            self.start_all(&[format!("--sternpost-restore-url={url}"), repeats]);
             self.expected.clone_from(&kept);
         }
     }

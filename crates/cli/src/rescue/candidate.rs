@@ -173,7 +173,7 @@ impl Candidate {
     /// The members that vote.
     pub fn voters(&self) -> impl Iterator<Item = &(u64, MemberRecord)> {
         let members = self.members.iter();
-        members.filter(|it| !it.1.is_learner && !it.1.is_joining)
+        members.filter(|it| it.1.votes())
     }
 
     /// The record of the member whose log has led to the state.

@@ -1,13 +1,11 @@
 //! Opens the data directory for a server, and keeps a second process out.
-//!
-//! The store and the log form a pair: a member refuses to start if it has only one of them.
 
 use super::{
     directory::{lock, make_dir},
     etcd,
 };
 use crate::{
-    inventory::{Holding, Inventory, check_not_restoring, is_unopened},
+    inventory::{Inventory, check_not_restoring, is_unopened},
     takeover::ModeFile,
 };
 use anyhow::bail;
@@ -29,25 +27,53 @@ pub struct DataDir {
     pub state: PathBuf,
     /// `<data-dir>/member`.
     pub member: PathBuf,
-    /// Whether the member has run before: its log has entries.
-    pub initialized: bool,
-    _lock: File,
+    lock: File,
     /// Holds the lock on etcd's database file, so that etcd can't be started on its old data after
     /// Sternpost has taken that data over.
-    _etcd_lock: Option<etcd::EtcdLock>,
+    etcd_lock: Option<etcd::EtcdLock>,
 }
 
 impl DataDir {
-    /// Locks the directory, creates what is missing, and takes over etcd's data if there is any.
-    pub fn open(config: &Config) -> anyhow::Result<Self> {
+    /// Locks the directory, and creates it if it is missing.
+    pub fn lock(config: &Config) -> anyhow::Result<Self> {
         let member = layout::member(&config.data_dir);
+        // A restore needs the place of `member`.
         check_not_restoring(&config.data_dir)?;
         make_dir(&config.data_dir)?;
         make_dir(&member)?;
-        let lock = lock(&member)?;
-        let wal = layout::log(&member, Some(&config.wal_dir));
-        let etcd_lock = etcd::take_over(config, &member, &wal)?;
-        let found = Inventory::of(&member, Some(&wal))?;
+        Ok(Self {
+            wal: layout::log(&member, Some(&config.wal_dir)),
+            state: layout::store(&member),
+            lock: lock(&member)?,
+            etcd_lock: None,
+            member,
+        })
+    }
+
+    /// Takes over etcd's data, unless the member's own is newer.
+    pub fn take_over(&mut self, config: &Config) -> anyhow::Result<()> {
+        self.etcd_lock = etcd::take_over(config, &self.member, &self.wal)?;
+        Ok(())
+    }
+
+    /// Moves the data aside, lets `install` put other data in its place, and locks that.
+    pub fn replace<T>(
+        &mut self,
+        config: &Config,
+        install: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.set_aside(config)?;
+        let installed = install()?;
+        // If nothing was moved, the lock file is still the same.
+        self.lock.unlock()?;
+        *self = Self::lock(config)?;
+        Ok(installed)
+    }
+
+    /// Creates what a node needs, and makes it private.
+    pub fn prepare(&self) -> anyhow::Result<()> {
+        let wal = &self.wal;
+        let found = Inventory::of(&self.member, Some(wal))?;
         if !found.log.others.is_empty() {
             tracing::info!(
                 dir = %wal.display(),
@@ -55,29 +81,14 @@ impl DataDir {
                 "raft log: ignoring unknown files in the log directory"
             );
         }
-        if found.holding == Holding::StoreOnly {
-            bail!(
-                "{} contains a store, but {} contains no raft log: was --wal-dir changed? If the log is lost, run `sternpost check {}`",
-                found.store.display(),
-                wal.display(),
-                config.data_dir.display()
-            );
-        }
         check_log_is_not_of_earlier_restore(&found)?;
-        make_dir(&wal)?;
+        make_dir(wal)?;
         make_dir(&found.store)?;
-        let of_etcd = layout::etcd_snap(&member);
+        let of_etcd = layout::etcd_snap(&self.member);
         if of_etcd.exists() {
             make_dir(&of_etcd)?;
         }
-        Ok(Self {
-            wal,
-            state: layout::store(&member),
-            member,
-            initialized: found.log.has_entries,
-            _lock: lock,
-            _etcd_lock: etcd_lock,
-        })
+        Ok(())
     }
 
     /// The file that says whether the cluster may have etcd members.
@@ -109,8 +120,9 @@ fn check_log_is_not_of_earlier_restore(found: &Inventory) -> anyhow::Result<()> 
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use crate::start::{Decision, Survey, decide};
     use layout::PRIVATE;
     use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
@@ -121,6 +133,19 @@ mod tests {
         Config {
             data_dir: dir.join("data"),
             ..Config::default()
+        }
+    }
+
+    /// Takes the steps of a start that concern only the directory. Also returns whether it has data.
+    pub fn open(config: &Config) -> anyhow::Result<(DataDir, bool)> {
+        let (mut dir, mut survey) = (DataDir::lock(config)?, Survey::default());
+        loop {
+            match decide(&survey.look(config)?) {
+                Decision::TakeOver => dir.take_over(config)?,
+                Decision::Refuse(why) => return Err(why.error(config)),
+                last => return dir.prepare().map(|()| (dir, last == Decision::Run)),
+            }
+            survey.has_checked_etcd = true;
         }
     }
 
@@ -141,18 +166,18 @@ mod tests {
             fs::write(volume.join("README"), "of the operator").unwrap();
         }
         for _ in 0..2 {
-            assert!(!DataDir::open(&config).unwrap().initialized);
+            assert!(!open(&config).unwrap().1);
         }
         fs::write(config.wal_dir.join(SEGMENT), "").unwrap();
-        assert!(DataDir::open(&config).unwrap().initialized);
+        assert!(open(&config).unwrap().1);
     }
 
     #[test]
     fn directories_are_private_and_locked() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
-        let first = DataDir::open(&config).unwrap();
-        assert!(!first.initialized);
+        let (first, has_data) = open(&config).unwrap();
+        assert!(!has_data);
         for path in [&config.data_dir, &first.wal, &first.state] {
             assert_eq!(
                 fs::metadata(path).unwrap().permissions().mode() & 0o777,
@@ -162,21 +187,21 @@ mod tests {
             );
         }
         assert!(
-            DataDir::open(&config)
+            open(&config)
                 .unwrap_err()
                 .to_string()
                 .contains("is in use by another process")
         );
         fs::write(first.wal.join(SEGMENT), "").unwrap();
         drop(first);
-        assert!(DataDir::open(&config).unwrap().initialized);
+        assert!(open(&config).unwrap().1);
     }
 
     #[test]
     fn installed_store_replaces_the_initial_store() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
-        let first = DataDir::open(&config).unwrap();
+        let (first, _) = open(&config).unwrap();
         fs::write(first.wal.join(SEGMENT), "").unwrap();
         let installed = first.member.join("state.2");
         fs::rename(&first.state, &installed).unwrap();
@@ -185,11 +210,11 @@ mod tests {
         fs::create_dir_all(first.member.join("snap")).unwrap();
         fs::write(first.member.join("snap/db"), "bolt").unwrap();
         drop(first);
-        let again = DataDir::open(&config).unwrap();
-        assert!(again.initialized && !again.state.exists());
+        let (again, has_data) = open(&config).unwrap();
+        assert!(has_data && !again.state.exists());
         fs::remove_file(again.wal.join(SEGMENT)).unwrap();
         drop(again);
-        let refused = DataDir::open(&config).unwrap_err().to_string();
+        let refused = open(&config).unwrap_err().to_string();
         assert!(
             refused.contains("state.2 contains a store, but"),
             "{refused}"
@@ -202,7 +227,7 @@ mod tests {
         let config = config(dir.path());
         let member = config.data_dir.join("member");
         let refused = |why: &str| {
-            let refused = DataDir::open(&config).unwrap_err().to_string();
+            let refused = open(&config).unwrap_err().to_string();
             assert!(refused.contains(why), "{refused}");
             assert!(!member.join("state").exists() && !member.join("takeover").exists());
         };
@@ -223,13 +248,13 @@ mod tests {
     fn a_lost_log_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path());
-        let first = DataDir::open(&config).unwrap();
+        let (first, _) = open(&config).unwrap();
         fs::write(first.wal.join(SEGMENT), "").unwrap();
         fs::write(first.state.join("CURRENT"), "").unwrap();
         drop(first);
         config.wal_dir = dir.path().join("elsewhere");
         assert!(
-            DataDir::open(&config)
+            open(&config)
                 .unwrap_err()
                 .to_string()
                 .contains("was --wal-dir changed?")

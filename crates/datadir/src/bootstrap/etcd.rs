@@ -87,7 +87,7 @@ pub(super) fn take_over(
         let _ = pending.remove();
     }
     built.map_err(|why| {
-        // `context` keeps the type of the error, which `VacantDir` needs. Only the outermost text
+        // `context` keeps the type of the error, which the start needs. Only the outermost text
         // is printed, so that text repeats the cause.
         let text =
             format!("the takeover of etcd's data has failed, and nothing was changed: {why}");
@@ -196,8 +196,13 @@ fn check_retakeover(
         ours,
         note: new,
         replaced,
+        is_related,
     } = takeover::find_divergence(source, state, TakeoverNote::read(&note))?;
     match (etcd, ours) {
+        (_, WrittenEntries::Unknown | WrittenEntries::Writes) if !is_related => {
+            let found = "etcd's files don't continue this member's data, so they may be a restored snapshot";
+            return Err(conflict_error(source, state, found));
+        }
         (WrittenEntries::None, _) => {}
         (WrittenEntries::Internal, WrittenEntries::Unknown | WrittenEntries::Writes) => {
             tracing::info!(
@@ -206,12 +211,12 @@ fn check_retakeover(
             )
         }
         (WrittenEntries::Writes, WrittenEntries::Writes) => {
-            let found = "both etcd and Sternpost have accepted writes since then";
+            let found = "etcd has run again since its data was taken over, and both etcd and Sternpost have accepted writes since then";
             return Err(conflict_error(source, state, found));
         }
         (_, WrittenEntries::Unknown | WrittenEntries::Writes) => {
-            let found = "both etcd and Sternpost may have accepted writes since then: the raft logs \
-                         no longer reach back to the takeover";
+            let found = "etcd has run again since its data was taken over, and both etcd and Sternpost may have \
+                         accepted writes since then: the raft logs no longer reach back to the takeover";
             return Err(conflict_error(source, state, found));
         }
         (_, _) => {
@@ -236,7 +241,7 @@ fn conflict_error(source: &EtcdMember, state: &Path, found: &str) -> anyhow::Err
     let member = state.parent().unwrap_or(state).display();
     let (snap, wal) = (source.snap.display(), source.wal.display());
     anyhow!(
-        "etcd has run again since its data was taken over, and {found}. \
+        "{found}. \
          Decide whose data to keep, make the same choice on all members, and move the other files away. To keep etcd's: move {member}/state* \
          and {wal}/*.log. To keep Sternpost's: move {snap} and {wal}/*.wal"
     )

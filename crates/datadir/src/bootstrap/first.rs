@@ -33,6 +33,22 @@ pub fn restart(config: &Config) -> Bootstrap {
     }
 }
 
+/// The identity of a member that was founded without settings.
+pub(crate) fn default_identity() -> Identity {
+    restart(&Config::default()).identity()
+}
+
+/// Whether another member in `--initial-cluster` answers for a cluster that has served clients.
+pub fn has_served(config: &Config, transport: &GrpcTransport) -> anyhow::Result<bool> {
+    let others = peer_urls_of_others(config, &initial_identity(config)?.1);
+    let (running, _) = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
+    let mut nodes = running
+        .iter()
+        .flat_map(|it| &it.members)
+        .filter_map(|it| it.node.as_ref());
+    Ok(nodes.any(|it| !it.client_urls.is_empty()))
+}
+
 /// This member's identity and all initial members, if the flags are consistent.
 pub(super) fn initial_identity(config: &Config) -> anyhow::Result<(Identity, Vec<InitialMember>)> {
     let (members, cluster_id) =

@@ -1,19 +1,16 @@
-//! Opens the data directory and decides how the member starts.
+//! The steps of a start, which [`crate::start`] chooses among.
 //!
-//! `serve` calls this module before it opens the node. There are four cases:
-//!
-//! - The directory has a log: restart. The log contains the members and their IDs, so the initial
-//!   cluster flags have no effect.
-//! - The directory is empty, with `--initial-cluster-state=new`: bootstrap a cluster. All initial
-//!   members derive the same IDs and the same first log entry from their flags. They refuse if a
-//!   listed member answers with the data of another cluster.
-//! - The directory is empty, with `existing`: join a running cluster. The member asks the listed
-//!   members for its ID.
-//! - The directory holds etcd's data: take the data over, then continue as for a restart.
+//! - A member with a log restarts. The log has the members and their IDs, so the initial cluster flags
+//!   have no effect.
+//! - All founders of a cluster derive the same IDs and the same first log entry from their flags. They
+//!   refuse if a listed member answers with the data of another cluster.
+//! - A member that was added to a running cluster asks the listed members for its ID.
+//! - etcd's data is taken over, and then the member restarts.
 //!
 //! A member that has lost its data must never start under its old ID: it has forgotten its votes,
 //! so it could vote twice in one term.
 
+mod aside;
 mod data_dir;
 mod directory;
 mod discovery;
@@ -23,26 +20,31 @@ mod ids;
 mod join;
 mod member_list;
 mod mixed;
+mod others;
 mod pending_takeover;
 mod presence;
 mod restore;
 mod stopped;
 mod urls;
-mod vacant;
 
+pub use aside::retire;
 pub use data_dir::DataDir;
 pub use discovery::{client_urls, discover};
 pub use etcd::unlock_etcd;
-pub use first::restart;
+pub(crate) use first::default_identity;
+pub use first::{has_served, restart};
 pub use ids::added_member_id;
 pub use member_list::AskEtcd;
 pub use mixed::prepare_mixed;
+pub use others::others_run;
 pub use presence::PresenceCheck;
 pub use restore::restore;
 pub use stopped::StoppedMember;
-pub use vacant::{VacantDir, retire};
 
-use crate::takeover::{lockout::Lockout, placeholder};
+use crate::{
+    inventory::Inventory,
+    takeover::{lockout::Lockout, placeholder},
+};
 use std::sync::Arc;
 use sternpost_config::{ClusterState, Config};
 use sternpost_process::descriptors;
@@ -50,11 +52,11 @@ use sternpost_raft::{
     Bootstrap, NodeOptions, Observer, RaftNode,
     peer::{GrpcTransport, Transport},
 };
-use sternpost_storage::{Compression, Durability, StorageOptions, layout};
+use sternpost_storage::{Compression, Durability, StorageOptions};
 
 /// Validates the initial cluster flags for a first start, without contacting other members.
 pub fn check(config: &Config) -> anyhow::Result<()> {
-    let is_first = !layout::member(&config.data_dir).exists();
+    let is_first = Inventory::of_config(config).is_ok_and(|it| !it.has_data());
     let is_listed = config.discovery_srv.is_empty() && config.discovery_endpoints.is_empty();
     if !(is_first && is_listed && config.sternpost_join.is_empty()) {
         return Ok(());

@@ -88,6 +88,7 @@ fn clear(staging: &Path) -> anyhow::Result<()> {
 /// keep a renamed `member`, and the log directory may exist.
 fn check_free(config: &Config) -> anyhow::Result<()> {
     let dir = &config.data_dir;
+    remove_vacant(&layout::member(dir))?;
     let is_free = match fs::read_dir(dir) {
         Err(error) => error.kind() == io::ErrorKind::NotFound,
         Ok(mut entries) => entries.all(|entry| {
@@ -108,6 +109,21 @@ fn check_free(config: &Config) -> anyhow::Result<()> {
             "wal-dir {:?} exists and has a log: move its files away",
             wal.display().to_string()
         );
+    }
+    Ok(())
+}
+
+/// Removes the `member` of a start that has waited or refused, which has only its lock file.
+fn remove_vacant(member: &Path) -> anyhow::Result<()> {
+    let paths = fs::read_dir(member)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path());
+    if paths.eq([layout::lock(member)]) {
+        let _stopped =
+            lock(member).map_err(|error| anyhow::anyhow!("{error}: stop the member first"))?;
+        layout::remove_dir(member).map_err(|error| path_error(member, &error))?;
     }
     Ok(())
 }
@@ -141,7 +157,7 @@ fn install(config: &Config, staging: &Path, wal: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bootstrap::DataDir;
+    use crate::bootstrap::data_dir::tests::open;
     use anyhow::anyhow;
 
     fn config(dir: &Path) -> Config {
@@ -157,7 +173,7 @@ mod tests {
         let mut config = config(dir.path());
         let cut_off = restore(&config, |_, _| Err(anyhow!("the file is damaged")));
         assert_eq!(cut_off.unwrap_err().to_string(), "the file is damaged");
-        let refused = DataDir::open(&config).unwrap_err().to_string();
+        let refused = open(&config).unwrap_err().to_string();
         let staging = layout::restoring(&config.data_dir);
         let way_out = format!("delete {}", staging.display());
         assert!(refused.ends_with(&way_out), "{refused}");
@@ -166,8 +182,8 @@ mod tests {
         assert!(!config.data_dir.join("member").exists());
 
         restore(&config, |_, _| Ok((-1, -1))).unwrap();
-        let opened = DataDir::open(&config).unwrap();
-        assert!(opened.initialized);
+        let (opened, has_data) = open(&config).unwrap();
+        assert!(has_data);
         drop(opened);
         let again = restore(&config, |_, _| Ok((-1, -1)))
             .unwrap_err()
@@ -186,6 +202,6 @@ mod tests {
         (config.data_dir, config.wal_dir) = (data_dir, dir.path().join("wal"));
         fs::create_dir(&config.wal_dir).unwrap();
         restore(&config, |_, _| Ok((-1, -1))).unwrap();
-        assert!(DataDir::open(&config).unwrap().initialized);
+        assert!(open(&config).unwrap().1);
     }
 }

@@ -232,7 +232,7 @@ pub(super) fn respelled(bucket: &str, key: &[u8], value: &[u8]) -> anyhow::Resul
 
 fn member((id, record): &(MemberId, sternpost_proto::internal::MemberRecord)) -> Row {
     let mut member = json!({ "id": id.0, "peerURLs": record.peer_urls });
-    if record.is_learner || record.is_joining {
+    if !record.votes() {
         member["isLearner"] = json!(true);
     }
     if !record.name.is_empty() {
@@ -251,7 +251,7 @@ fn hex(id: MemberId) -> Vec<u8> {
 fn meta(view: &ReadView, reader: Reader) -> Vec<Row> {
     let votes = |wanted: bool| -> Vec<u64> {
         let members = view.members().iter();
-        let members = members.filter(|(_, m)| wanted != (m.is_learner || m.is_joining));
+        let members = members.filter(|(_, m)| wanted == m.votes());
         members.map(|(id, _)| id.0).collect()
     };
     let mut members = json!({ "voters": votes(true), "auto_leave": false });

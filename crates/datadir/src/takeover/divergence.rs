@@ -8,10 +8,11 @@ use super::{
     database::Database,
     log::EtcdLog,
     note::TakeoverNote,
+    placeholder::has_set_aside,
     source::{EntryId, EtcdMember, are_newer, files, stamps},
     trace::Trace,
 };
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use std::path::Path;
 use sternpost_raft::LogReader;
 
@@ -53,6 +54,8 @@ pub struct Divergence {
     pub note: Option<TakeoverNote>,
     /// The state of our log, which is needed if a new takeover replaces the log.
     pub replaced: ReplacedLog,
+    /// False if etcd's whole log is there and has nothing in common with ours, as after a restore.
+    pub is_related: bool,
 }
 
 impl Divergence {
@@ -61,6 +64,7 @@ impl Divergence {
             etcd: WrittenEntries::None,
             ours: WrittenEntries::None,
             note,
+            is_related: true,
             replaced: ReplacedLog {
                 term: 0,
                 voted_for: 0,
@@ -87,7 +91,12 @@ pub fn find_divergence(
     if log.is_empty() {
         // There is no etcd log, so etcd has not run with this log directory. It may still have run
         // with another `--wal-dir`.
-        let checked = last.map_or(Ok(()), |last| check_database(source, last));
+        let checked = match last {
+            Some(last) if !has_set_aside(source.snap.parent().unwrap_or(state)) => {
+                check_database(source, last)
+            }
+            _ => check_no_database(source),
+        };
         return checked.map(|()| Divergence::unchanged(None));
     }
     let logs = Logs::read(source, last);
@@ -101,8 +110,10 @@ pub fn find_divergence(
     }
     let logs = logs?;
     let fork = logs.fork.unwrap_or_default();
+    let etcd = logs.etcd.written_after(fork);
     Ok(Divergence {
-        etcd: logs.etcd.written_after(fork),
+        etcd,
+        is_related: logs.fork.is_some() || etcd > WrittenEntries::Internal,
         ours: logs.ours.written_after(fork),
         note: Some(TakeoverNote::new(logs.shared, now)),
         replaced: logs.replaced,
@@ -155,6 +166,18 @@ impl Logs {
             replaced,
         })
     }
+}
+
+/// Fails if somebody has put a database with data in the place of the placeholder.
+fn check_no_database(source: &EtcdMember) -> anyhow::Result<()> {
+    let path = source.snap.join("db");
+    if Database::open(&path).is_ok_and(|it| it.index > 0) {
+        bail!(
+            "{} is a database of etcd, but not this member's data: to use it, run `sternpost snapshot restore` on it; otherwise move it away",
+            path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Fails if the database is ahead of the raft log in this directory.

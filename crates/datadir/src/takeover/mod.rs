@@ -65,7 +65,7 @@ pub use mode::{ModeFile, StoredMode};
 pub use note::TakeoverNote;
 pub use placeholder::etcd_database;
 pub use received::build_received;
-pub use request::{Translator, decode_request, writes_v2_key};
+pub use request::{Translator, V2_KEYS, decode_request, writes_v2_key};
 pub use source::{EntryId, EtcdMember, FileStamp, files as log_files, stamps};
 
 /// The size limit for already applied entries, which our log keeps only so that lagging members can
@@ -76,7 +76,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// A failure of [`take_over`] that a caller may be able to resolve.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TakeoverError {
+pub enum TakeoverError {
     /// etcd's data belongs to a removed member, which has this ID.
     #[error("member {0:x} was removed from its cluster: add it again with an empty data directory")]
     Removed(u64),

@@ -175,6 +175,12 @@ fn header_of(request: &RelayedRequest) -> CommandHeader {
     }
 }
 
+/// Whether an entry of etcd writes a key of the v2 API.
+pub(crate) fn writes_v2(entry: &Entry) -> bool {
+    let request = decode_request(&entry.data).and_then(|it| it.request);
+    matches!(request, Some(Request::V2(request)) if writes_v2_key(&request))
+}
+
 /// The verb with the effect of a request. For a request without effect, an empty list of
 /// checkpoints.
 fn verb_of(entry: &Entry, translator: &Translator) -> anyhow::Result<Verb> {

@@ -12,11 +12,11 @@ pub(crate) use self::{dispatch::Inbox, routes::Routes, streams::exchange};
 pub use duties::{Host, PromoteError};
 
 use crate::{codec::entry, link::Links};
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use prost::Message as _;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use sternpost_config::Config;
-use sternpost_datadir::takeover::Translator;
+use sternpost_datadir::takeover::{Translator, V2_KEYS};
 use sternpost_proto::{
     etcdlog::Entry,
     internal::{Command, log_entry::Payload},
@@ -64,6 +64,9 @@ impl Local {
     /// Our form of a normal entry of etcd. While members of an earlier version may run, it must be one
     /// that they can decode, or they would exit.
     pub(crate) fn translate(&self, received: &Entry) -> anyhow::Result<Payload> {
+        if self.is_joining() && entry::writes_v2(received) {
+            bail!(V2_KEYS);
+        }
         let payload = entry::from_etcd(received, &self.translator)?;
         if let Payload::Command(command) = &payload
             && self.node.reads().view().etcd_members() == EtcdMembers::Ignored
@@ -72,5 +75,13 @@ impl Local {
             Command::decode(command.clone()).map_err(unreadable)?;
         }
         Ok(payload)
+    }
+
+    /// Whether this member has never served. One that has skips v2 writes, or one such write would
+    /// stop all Sternpost members at once.
+    fn is_joining(&self) -> bool {
+        let (own, view) = (self.node.identity().member_id, self.node.reads().view());
+        let mut members = view.members().iter();
+        !members.any(|(id, it)| id.0 == own && !it.client_urls.is_empty())
     }
 }

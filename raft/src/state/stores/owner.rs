@@ -19,6 +19,11 @@ impl Stores {
         }
     }
 
+    /// The IDs of the current store's log, if they are recorded.
+    pub fn owner(&self) -> io::Result<Option<Identity>> {
+        read(&self.newest()?)
+    }
+
     /// Refuses the log in `wal`, which has the IDs `log`, if the current store belongs to another.
     pub(crate) fn check_owner(&self, wal: &Path, log: Identity) -> Result<(), OpenError> {
         let failed = |source| OpenError::Io {

@@ -10,17 +10,13 @@ mod srv;
 
 pub use srv::client_urls;
 
-use super::DataDir;
 use anyhow::bail;
 use sternpost_config::{ClusterState, Config};
 
-/// Sets the initial members in the configuration, if this is the member's first start and discovery
-/// is configured. May block until the other members have registered. On failure, returns a
+/// Sets the initial members in the configuration of a member without data.
+/// May block until the other members have registered. On failure, returns a
 /// one-sentence message.
-pub fn discover(config: &mut Config, dir: &DataDir) -> anyhow::Result<()> {
-    if dir.initialized {
-        return Ok(());
-    }
+pub fn discover(config: &mut Config) -> anyhow::Result<()> {
     if !config.discovery_endpoints.is_empty() {
         if config.initial_cluster_state == ClusterState::Existing {
             bail!(

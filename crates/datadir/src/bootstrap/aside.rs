@@ -1,20 +1,13 @@
-//! Data directories without a usable member, for `--sternpost-join`.
+//! Moves the data of a former member aside.
 //!
 //! The file `member/retired` marks the data as retired: either the member was removed from the
 //! cluster, or the data is an older copy. The data stays in place until the cluster has admitted
 //! the replacement member. Then the data moves to `<data-dir>/retired`, replacing any older retired
 //! data.
 
-use super::{
-    DataDir,
-    directory::{lock, make_dir},
-};
+use super::{DataDir, directory::make_dir};
 use crate::inventory::path_error;
-use crate::takeover::TakeoverError;
-use std::{
-    fs::File,
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 use sternpost_config::Config;
 use sternpost_raft::wal::{Contents, move_log};
 use sternpost_storage::layout::{self, Marker};
@@ -25,58 +18,18 @@ pub fn retire(member: &Path) -> anyhow::Result<()> {
     marked.map_err(|error| path_error(member, &error))
 }
 
-/// A locked data directory that is empty or has retired data.
-pub struct VacantDir {
-    /// Whether the directory holds retired data.
-    pub is_retired: bool,
-    member: PathBuf,
-    _lock: File,
-}
-
-impl VacantDir {
-    /// Locks the directory. Returns `None` if it holds a member that can start. With
-    /// `--force-new-cluster`, the `retired` marker is removed first, so the data is usable again.
-    pub fn open(config: &Config) -> anyhow::Result<Option<Self>> {
-        let member = layout::member(&config.data_dir);
-        let marker = Marker::Retired.path(&member);
-        if config.force_new_cluster {
-            Marker::Retired
-                .remove(&member)
-                .map_err(|error| path_error(&marker, &error))?;
-        }
-        // `clear` can't move etcd's log out of a separate directory.
-        let may_retire = config.wal_dir.as_os_str().is_empty() && !config.force_new_cluster;
-        if !marker.exists() {
-            match DataDir::open(config) {
-                Ok(dir) if dir.initialized => return Ok(None),
-                Ok(_) => {}
-                Err(error)
-                    if may_retire
-                        && matches!(error.downcast_ref(), Some(TakeoverError::Removed(_))) =>
-                {
-                    tracing::warn!("membership: etcd had removed this member; retiring its data");
-                    retire(&member)?;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(Some(Self {
-            is_retired: marker.exists(),
-            _lock: lock(&member)?,
-            member,
-        }))
-    }
-
+impl DataDir {
     /// Moves all data aside, so that a new member can start. An interrupted call can be repeated.
-    pub fn clear(self, config: &Config) -> anyhow::Result<()> {
+    pub(super) fn set_aside(&self, config: &Config) -> anyhow::Result<()> {
+        let is_retired = Marker::Retired.path(&self.member).exists();
         let failed = |error| path_error(&self.member, &error);
         let has_log = |dir: &Path| Contents::of(dir).map(|found| found.has_log).map_err(failed);
         let has_separate_log =
             has_log(&config.wal_dir)? && !config.wal_dir.starts_with(&self.member);
-        if !self.is_retired && !has_separate_log && !has_log(&layout::log(&self.member, None))? {
+        if !is_retired && !has_separate_log && !has_log(&layout::log(&self.member, None))? {
             return Ok(());
         }
-        let aside_in = if self.is_retired {
+        let aside_in = if is_retired {
             layout::retired
         } else {
             layout::unfinished
@@ -114,13 +67,13 @@ mod tests {
             ..Config::default()
         };
         for content in ["first", "second"] {
-            assert!(!VacantDir::open(&config).unwrap().unwrap().is_retired);
+            let locked = DataDir::lock(&config).unwrap();
+            locked.prepare().unwrap();
+            assert!(!Marker::Retired.path(&locked.member).exists());
             fs::write(config.wal_dir.join(SEGMENT), content).unwrap();
             fs::write(config.data_dir.join("member/state/CURRENT"), content).unwrap();
             retire(&config.data_dir.join("member")).unwrap();
-            let vacant = VacantDir::open(&config).unwrap().unwrap();
-            assert!(vacant.is_retired);
-            vacant.clear(&config).unwrap();
+            locked.set_aside(&config).unwrap();
             for file in [
                 "data/retired/state/CURRENT",
                 &format!("wal/retired/{SEGMENT}"),
