@@ -73,7 +73,7 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// No backup is taken while etcd members may apply the log. Nothing would trim the journal, and
+    /// Nothing is archived while etcd members may apply the log. Nothing would trim the journal, and
     /// its digests would differ from those in other members' snapshots.
     fn records_entries(&self) -> bool {
         self.keeps_journal && self.writer.cluster.etcd_members == crate::EtcdMembers::None

@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use sternpost_conformance::backup_tool::BackupTool;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
 use sternpost_conformance::command::{run, tool};
 use sternpost_conformance::etcdctl::run::{Output, etcdctl};
@@ -439,17 +440,29 @@ fn an_idle_cluster_confirms_the_hash_at_its_compact_revision() {
     });
 }
 
-#[test]
-fn the_readiness_check_says_that_backups_wait() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_takes_full_backups_under_an_etcd_leader() {
     let backups = tempfile::tempdir().expect("the temporary directory is writable");
-    let flag = format!("--sternpost-backup-url={}", backups.path().display());
-    let mut cluster = plan(1).flag(&flag).flag("--sternpost-keep-mixed").start();
-    cluster.switch_in_place(0);
-    let page = cluster
-        .credentials()
-        .get(cluster.endpoint(0), "/readyz?verbose");
-    let page = page.expect("the member answers").body;
-    assert!(page.contains("backups waiting"), "{page}");
+    let url = backups.path().display().to_string();
+    let mut cluster = plan(3)
+        .flag(&format!("--sternpost-backup-url={url}"))
+        .start();
+    cluster.make_leader(THEIRS).await;
+    let put = pb::PutRequest {
+        key: "a".into(),
+        ..Default::default()
+    };
+    let written = cluster.client(THEIRS).kv.put(put).await;
+    written.expect("etcd accepts the write");
+    cluster.switch_in_place(OURS);
+    wait::until("there is a backup", START_LIMIT, || {
+        let log = cluster.member(OURS).log_text();
+        log.contains("saved a backup").then_some(())
+    });
+    let tool = BackupTool::default();
+    tool.done(&["backup", "verify", "--url", &url]);
+    let keys = tool.done(&["backup", "extract", "--url", &url, "--prefix", "a"]);
+    assert_eq!(keys.lines().count(), 1, "{keys}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,8 +22,9 @@ use InMixedMode::{Refused, Waits, Works};
 
 /// A `*` stands for the rest of a name.
 const RULES: &[(&str, InMixedMode)] = &[
-    // Backups name states by their digests, which differ between members until the mode ends.
-    ("--sternpost-backup-*", Waits),
+    // The archive links states by their digests, which differ between members until the mode ends.
+    ("--sternpost-backup-archive-interval", Waits),
+    ("--sternpost-backup-*", Works),
     // etcd members don't answer the surveys of automatic membership.
     ("--sternpost-join", Waits),
     ("--sternpost-cluster-size", Waits),
@@ -135,10 +136,10 @@ mod tests {
     fn only_flags_that_are_set_are_reported_as_waiting() {
         let config = Config {
             sternpost_backup_url: "/backups".to_owned(),
-            sternpost_usage: true,
+            sternpost_peer_tls_rollout: true,
             ..Config::default()
         };
         let waiting = config.flags_waiting_in_mixed_mode();
-        assert_eq!(waiting, ["--sternpost-backup-url"]);
+        assert_eq!(waiting, ["--sternpost-peer-tls-rollout"]);
     }
 }

@@ -20,7 +20,7 @@ pub fn resume(session: &BackupSession<'_>, timeline: &Timeline) {
     let now = backlog::observe(session.context);
     let ranges = timeline.ranges();
     let mut ends = ranges.iter().map(|range| range.last.point());
-    let end = match session.context.plan.archive_every {
+    let end = match session.archive_every {
         Some(_) => ends.find(|end| increments::can_continue(&session.context.reader, *end)),
         None => timeline.latest().map(|name| name.point()),
     };
@@ -40,7 +40,7 @@ pub fn resume(session: &BackupSession<'_>, timeline: &Timeline) {
 /// that has caught up by a snapshot lacks the entries before that snapshot.
 fn pass_on(session: &BackupSession<'_>, end: u64) -> bool {
     let context = session.context;
-    let passes = context.plan.archive_every.is_some() && context.duty.pass_on(end);
+    let passes = session.archive_every.is_some() && context.duty.pass_on(end);
     if passes {
         tracing::info!(
             "another member has the changes that are not archived: leaving the backups to it"
@@ -53,7 +53,7 @@ fn pass_on(session: &BackupSession<'_>, end: u64) -> bool {
 /// Archives changes until the session ends.
 pub async fn run(session: &BackupSession<'_>, repository: &Repository) {
     let context = session.context;
-    let Some(every) = context.plan.archive_every else {
+    let Some(every) = session.archive_every else {
         return;
     };
     let member = &context.reader.member;

@@ -16,6 +16,12 @@ const HOLD_MAX_NEAR_QUOTA: Duration = Duration::from_secs(5);
 pub async fn run(context: &Context) {
     let member = &context.reader.member;
     let reads = member.node.reads();
+    let until_archiving = async {
+        while !context.has_common_digests() {
+            sleep(context.poll_interval()).await;
+        }
+    };
+    member.stopping.run_until_cancelled(until_archiving).await;
     // The oldest held view, and since when it has been the oldest.
     let mut oldest = (None, Instant::now());
     while context.plan.archive_every.is_some() && !member.stopping.is_cancelled() {

@@ -28,6 +28,20 @@ impl Context {
         self.duty.is_ours() && self.reader.member.role.may_act()
     }
 
+    /// Whether all members have the same digest for a state, which they don't in mixed mode.
+    pub fn has_common_digests(&self) -> bool {
+        let view = self.reader.member.node.reads().view();
+        view.digest_is_comparable()
+    }
+
+    /// The interval of the archive; `None` while there are only full backups. The archive links
+    /// states by their digests, so it waits for the end of mixed mode.
+    pub fn archive_every(&self) -> Option<Duration> {
+        self.plan
+            .archive_every
+            .filter(|_| self.has_common_digests())
+    }
+
     /// How often the tasks look for work.
     pub fn poll_interval(&self) -> Duration {
         let interval = self.plan.archive_every.map(|every| every / 5);

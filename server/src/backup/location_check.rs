@@ -18,6 +18,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The most bytes and files that one check downloads.
 const READ_BYTES_MAX: u64 = 64 << 20;
 const READ_FILES_MAX: usize = 256;
+const FOREIGN_IN_MIXED_MODE: &str = "the location has backups of other data with this cluster's ID, and mixed mode can't keep the two apart: set --sternpost-backup-url to another folder";
 
 /// The checks of one session.
 #[derive(Default)]
@@ -112,9 +113,21 @@ pub async fn own_timeline(
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
     let member = &session.context.reader.member;
+    let is_from_elsewhere = timeline.was_taken_at(&own_hosts(&member.config)) == Some(false);
+    // etcd members can't store a timeline, so none begins in mixed mode.
+    if member.mixed().is_some() {
+        return match is_from_elsewhere
+            || foreign_file(session, repository, &timeline)
+                .await?
+                .is_some()
+        {
+            true => Err(anyhow!(FOREIGN_IN_MIXED_MODE)),
+            false => Ok(timeline),
+        };
+    }
     // The jump must follow the new timeline, because it could hide the difference.
     let mut _rollback = None;
-    if timeline.was_taken_at(&own_hosts(&member.config)) == Some(false) {
+    if is_from_elsewhere {
         tracing::warn!(
             timeline = timeline.id,
             "a cluster with other --sternpost-join hosts took the backups of this data: beginning a new timeline; if the cluster has moved, restores need --timeline until the old one is deleted with `backup prune --timeline ID --all`"
@@ -175,9 +188,11 @@ async fn foreign_file(
     node.read_index().await?;
     let (view, journal) = (node.reads().view(), node.reads().journal());
     let (now, history) = (view.point(), view.term_history());
+    let has_common_digests = view.digest_is_comparable();
     drop(view);
     let is_foreign = |point: StatePoint| match journal.point(point.index) {
         Some(own) => own != point,
+        None if !has_common_digests => point.index > now.index || point.revision > now.revision,
         None => point != now && (point.index >= now.index || point.revision > now.revision),
     };
     let foreign = timeline.names().find(|name| is_foreign(name.point()));

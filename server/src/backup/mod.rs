@@ -103,9 +103,8 @@ impl Context {
             let member = &self.reader.member;
             let ready = async {
                 published.cancelled().await;
-                // Backups name states by their digests. After a switch from etcd, each member has
-                // other ones until no etcd can join.
-                while !member.node.reads().view().digest_is_comparable() {
+                // After a takeover without mixed mode, the digests are comparable within moments.
+                while member.mixed().is_none() && !self.has_common_digests() {
                     sleep(self.poll_interval()).await;
                 }
             };

@@ -14,9 +14,11 @@ pub struct BackupSession<'a> {
     pub cluster: String,
     /// The timeline, followed by its ancestors.
     pub lineage: Vec<Branch>,
+    /// The interval of the archive; `None` if the session takes only full backups.
+    pub archive_every: Option<Duration>,
     pub failures: Failures<'a>,
     /// Cancelled when another member takes over the backups, when the cluster begins another
-    /// timeline, or when this member stops.
+    /// timeline, when the archive can begin, or when this member stops.
     pub ended: CancellationToken,
     /// The end of the archive; without an archive, the newest full backup.
     archived: Cell<StatePoint>,
@@ -35,6 +37,7 @@ impl<'a> BackupSession<'a> {
             context,
             cluster: format!("{:016x}", member.identity.cluster_id),
             lineage: current_lineage(context),
+            archive_every: context.archive_every(),
             failures: Failures::new(context, ended.clone()),
             ended,
             archived: Cell::default(),
@@ -85,7 +88,7 @@ impl<'a> BackupSession<'a> {
     pub fn advance(&self, point: StatePoint) {
         self.archived.set(point);
         backlog::forget(self.context, point.index);
-        if !self.needs_full() && self.context.plan.archive_every.is_some() {
+        if !self.needs_full() && self.archive_every.is_some() {
             self.context
                 .reader
                 .member
@@ -111,12 +114,7 @@ impl<'a> BackupSession<'a> {
     pub fn saved_full(&self, point: StatePoint) {
         self.needs_full_from
             .update(|from| from.filter(|from| *from > point.index));
-        self.advance(
-            self.context
-                .plan
-                .archive_every
-                .map_or(point, |_| self.archived()),
-        );
+        self.advance(self.archive_every.map_or(point, |_| self.archived()));
     }
 }
 

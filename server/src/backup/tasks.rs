@@ -49,7 +49,11 @@ async fn work(session: &BackupSession<'_>) {
 
 /// Ends the session when it is time, and returns when the tasks must have finished.
 async fn deadline(session: &BackupSession<'_>) {
-    while !session.has_ended() && session.context.has_duty() && session.is_on_timeline() {
+    while !session.has_ended()
+        && session.context.has_duty()
+        && session.is_on_timeline()
+        && session.archive_every == session.context.archive_every()
+    {
         session.pause().await;
     }
     session.ended.cancel();

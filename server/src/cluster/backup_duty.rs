@@ -4,6 +4,9 @@
 //! each periodic health probe. An assignment that isn't renewed expires after [`ASSIGNMENT_TTL`],
 //! and only then does the leader pick another member. A member whose backups keep failing is replaced
 //! at once. If two members take backups at the same time, that wastes space but loses no backup.
+//!
+//! An etcd leader assigns nothing. Each member then decides from its own probes whether it is the
+//! best candidate.
 
 use crate::member::Member;
 use parking_lot::Mutex;
@@ -174,11 +177,18 @@ impl BackupDuty {
     }
 
     /// On the leader, chooses the assignee among itself and the followers that have caught up. A
-    /// member with wrong data takes no backups.
+    /// member with wrong data takes no backups. Under an etcd leader, decides only about this
+    /// member.
     pub fn assign(&self, member: &Member) {
         let leads = member.leadership.leading_term().is_some();
         let Some(since) = member.leadership.elected_at().filter(|_| leads) else {
-            self.state.lock().chosen = None;
+            let leader = member.mixed().zip(member.leadership.now().leader);
+            let etcd_leads = leader.is_some_and(|(mixed, id)| mixed.runs_etcd(id));
+            let mut state = self.state.lock();
+            state.chosen = None;
+            if etcd_leads {
+                state.volunteer(Instant::now(), member.identity.member_id);
+            }
             return;
         };
         let (own, now) = (member.identity.member_id, Instant::now());
@@ -211,6 +221,19 @@ impl DutyState {
     fn is_passing(&self, now: Instant) -> bool {
         self.passed
             .is_some_and(|(_, at)| now.duration_since(at) < PASS_TTL)
+    }
+
+    /// Takes or keeps the duty, unless another member is a better candidate. Members rank each other
+    /// alike: first those whose backups don't fail, then one that takes them, then the lowest ID.
+    fn volunteer(&mut self, now: Instant, own: u64) {
+        let is_active = self.until.is_some_and(|until| now < until);
+        let rank = (self.is_failing(now), !is_active, own);
+        let is_outranked = self.answers.iter().any(|(id, it)| {
+            it.capable
+                && now.duration_since(it.at) < RESPONSE_AGE_MAX
+                && (it.is_failing, !it.is_active, *id) < rank
+        });
+        self.until = (!is_outranked).then_some(now + ASSIGNMENT_TTL);
     }
 
     /// Updates the choice of assignee. `own` is this member's ID, or `None` if this member can't
@@ -345,6 +368,45 @@ mod tests {
         assert_eq!(leader.round(true, &both), Some(OWN));
         leader.failing = vec![1];
         assert_eq!(leader.round(true, &both), Some(2));
+    }
+
+    #[test]
+    fn under_an_etcd_leader_the_best_candidate_volunteers() {
+        let now = Instant::now();
+        let idle = BackupStatus {
+            capable: true,
+            is_active: false,
+            is_failing: false,
+            backed_up: 0,
+            archivable_after: None,
+            at: now,
+        };
+        let active = BackupStatus {
+            is_active: true,
+            ..idle
+        };
+        let failing = BackupStatus {
+            is_failing: true,
+            ..active
+        };
+        let etcd = BackupStatus {
+            capable: false,
+            ..idle
+        };
+        for (id, other, expected) in [
+            (OWN - 1, idle, false),
+            (OWN + 1, idle, true),
+            (OWN + 1, active, false),
+            (OWN - 1, failing, true),
+            (OWN - 1, etcd, true),
+        ] {
+            let mut state = DutyState::default();
+            state.answers.insert(id, other);
+            state.volunteer(now, OWN);
+            assert_eq!(state.until.is_some(), expected, "{id}: {other:?}");
+            state.volunteer(now + RESPONSE_AGE_MAX, OWN);
+            assert!(state.until.is_some(), "the other member is silent");
+        }
     }
 
     #[test]

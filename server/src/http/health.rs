@@ -175,8 +175,8 @@ fn backups(member: &Member) -> String {
             let since = since.to_rfc3339_opts(SecondsFormat::Secs, true);
             format!("failing since {since}: see the log of this member")
         }
-        _ if member.mixed().is_some() => "waiting: none are taken in mixed mode".to_owned(),
         _ if metrics.active.get() == 0 => "ok: another member takes them".to_owned(),
+        _ if member.mixed().is_some() => "ok: only full backups in mixed mode".to_owned(),
         _ => "ok".to_owned(),
     };
     format!("[+]backups {state}\n")

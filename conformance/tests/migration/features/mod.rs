@@ -1,8 +1,8 @@
 //! A rolling switch from etcd that draws Sternpost's flags and commands, compactions and idle
 //! periods from a seed.
 //!
-//! The promise: no write is refused, no alarm or alert fires, and the first automatic backup
-//! afterwards restores the cluster's keys. A run with several seeds also uses etcd 3.5 and 3.6.
+//! The promise: no write is refused, no alarm or alert fires, and afterwards the automatic
+//! backups restore the cluster's keys. A run with several seeds also uses etcd 3.5 and 3.6.
 
 mod alerts;
 mod commands;
