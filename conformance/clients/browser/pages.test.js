@@ -129,19 +129,26 @@ test("the overview begins with the worst finding", async (t) => {
   assert.match(await page.textContent("main"), /^Overviewcritical: /);
 });
 
-test("the overview denies a backup only if it has asked every member", async (t) => {
+test("the overview has the doctor's summary", async (t) => {
   const page = await openConsole(t, url, "root");
-  await page.route("**/Backups", (route) => route.fulfill({ json: {} }));
-  for (const [standby, backup] of [[{ lag: "7" }, "unknown"], [{ is_reachable: true }, "none"]]) {
-    await page.route("**/Report", async (route) => {
-      const report = await (await route.fetch()).json();
-      const members = [{ id: "1", name: "standby", is_learner: true, ...standby }];
-      await route.fulfill({ json: { ...report, members, last_backup_unix_secs: undefined } });
-    });
-    await page.go("overview");
-    await page.locator("section", { hasText: `Last backup${backup}` }).waitFor();
-    if (standby.lag) await page.getByRole("row", { name: "standby learner, unreachable up to 7" }).waitFor();
-  }
+  await page.shows("3 of 3 voters up; 1 more may fail");
+  await page.shows(/^restorable to revision \d+ /);
+  assert.deepEqual(await page.locator("dt").allTextContents(), ["Members", "Backups", "Encryption", "Gaps", "Certificates"]);
+});
+
+test("the overview shows bad backups as text, and a learner that is down", async (t) => {
+  const page = await openConsole(t, url, "root");
+  const summary = [{ title: "Backups", text: "<b>none</b>", severity: "critical" }];
+  const findings = [{ check: "backups-not-restorable", severity: "critical", subject: "cluster", problem: "Lost.", advice: "Save." }];
+  await page.route("**/Backups", (route) => route.fulfill({ json: { is_configured: true, summary, findings } }));
+  await page.route("**/Report", async (route) => {
+    const report = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...report, members: [{ id: "1", name: "standby", is_learner: true, lag: "7" }] } });
+  });
+  await page.go("overview");
+  await page.shows("critical: backups-not-restorable");
+  await page.locator("dd.critical", { hasText: "<b>none</b>" }).waitFor();
+  await page.getByRole("row", { name: "standby learner, unreachable up to 7" }).waitFor();
   await page.unrouteAll({ behavior: "ignoreErrors" });
 });
 

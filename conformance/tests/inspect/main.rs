@@ -10,6 +10,7 @@ mod doctor_cluster;
 mod doctor_etcd;
 mod doctor_member;
 mod doctor_outage;
+mod doctor_summary;
 mod limits;
 mod reference;
 mod secrets;

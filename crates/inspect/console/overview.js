@@ -1,4 +1,4 @@
-// The overview: size, rates, members and the doctor's findings, as this member sees them.
+// The overview: the doctor's findings and summary, size, rates and members, as this member sees them.
 // @ts-nocheck
 
 import { call } from "./api.js";
@@ -15,22 +15,24 @@ const REPORTS_KEPT = 90;
 const byName = (one, other) => (one.name ?? "").localeCompare(other.name ?? "");
 const figure = (title, value, ...more) => card(title, h("div", { class: "figure" }, value), more);
 
-/** `listed` is the list of backups: undefined until it arrives, and null if the listing has failed. */
-function lastBackup({ last_backup_unix_secs: time, members }, listed) {
-  if (time) return `${number(Math.max(0, Math.round((Date.now() / 1000 - time) / 60)))} min ago`;
-  if (listed === undefined) return "…";
-  const isCertain = listed && !listed.ranges && (listed.is_configured || members.every((it) => it.is_reachable));
-  return isCertain ? "none" : "unknown";
+const minutesSince = (time) => number(Math.max(0, Math.round((Date.now() / 1000 - time) / 60)));
+const backupLine = (text, severity) => ({ summary: [{ title: "Backups", text, severity }] });
+
+/** The server's lines in the doctor's order. Behind a load balancer, an earlier version may answer. */
+function summary(state, listed) {
+  const [members, ...rest] = state.summary ?? [{ title: "Members", text: "unknown" }];
+  const lines = [members, ...(listed.summary ?? backupLine("unknown").summary), ...rest];
+  return lines.map((it) => [h("dt", {}, it.title), h("dd", { class: it.severity }, visible(it.text))]);
 }
 
-function totals(state, listed) {
+function totals(state) {
   const { db_bytes: used = 0, quota_bytes: quota } = state;
   const meter = quota && [h("meter", { value: used / quota, high: 0.8, "aria-label": "Quota used" }), note(`of ${size(quota)}`)];
   return [
     figure("Keys", number(state.keys), note(`revision ${number(state.revision)}`)),
     figure("Size", size(used), meter),
     figure("Alarms", state.alarms ? h("span", { class: "critical" }, [...new Set(state.alarms)].join(", ")) : "none"),
-    figure("Last backup", lastBackup(state, listed)),
+    state.last_backup_unix_secs && figure("Last full backup", `${minutesSince(state.last_backup_unix_secs)} min ago`),
   ];
 }
 
@@ -65,8 +67,8 @@ function memberRow(member, state) {
 const finding = (it) =>
   h("p", { class: `banner ${it.severity}` }, h("strong", {}, `${it.severity}: ${it.check}`), visible(` (${it.subject}) ${it.problem}`), h("br"), it.advice);
 
-function worstFirst({ findings }) {
-  if (!findings) return h("p", { class: "banner good" }, h("strong", {}, "No findings."), " This member has passed all of the doctor's checks.");
+function worstFirst(findings) {
+  if (!findings.length) return h("p", { class: "banner good" }, h("strong", {}, "No findings."), " This member has passed all of the doctor's checks.");
   return findings.sort((one, other) => (other.severity === "critical") - (one.severity === "critical")).map(finding);
 }
 
@@ -81,13 +83,17 @@ export async function overview(_, __, signal) {
   const [figures, rates] = [0, 1].map(() => h("div", { class: "cards" }));
   const [status, findings] = [h("div", { role: "status" }), h("div", {}, h("p", { class: "banner" }, "Checking…"))];
   const members = table(["Name", "Role", "Entries behind", "Round trip", "Version", "ID"], []);
-  const current = h("div", {}, findings, figures, rates, card("Calls on all members", clusterTraffic(signal)), card("Members", members));
+  const facts = h("dl", { class: "facts" });
+  const current = h("div", {}, findings, card("Summary", facts), figures, rates, card("Calls on all members", clusterTraffic(signal)), card("Members", members));
   let reports = [];
-  let listed;
+  let listed = backupLine("…");
+  let diagnosis;
+  const showFindings = () => diagnosis && fill(findings, worstFirst([...(diagnosis.findings ?? []), ...(listed.findings ?? [])]));
   const show = (state) => {
     fill(status);
     current.hidden = false;
-    fill(figures, totals(state, listed));
+    fill(facts, summary(state, listed));
+    fill(figures, totals(state));
     fill(rates, charts(reports));
     fill(members.querySelector("tbody"), state.members.sort(byName).map((member) => memberRow(member, state)));
   };
@@ -97,8 +103,15 @@ export async function overview(_, __, signal) {
     reports = [...reports.filter((it) => it.member_id === state.member_id).slice(-REPORTS_KEPT), state];
     show(state);
   }, () => (current.hidden = true));
-  poll(["Report", { diagnose: true }], DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, worstFirst(state)));
+  poll(["Report", { diagnose: true }], DIAGNOSE_EVERY_MS, signal, findings, (state) => {
+    diagnosis = state;
+    showFindings();
+  }, () => (diagnosis = undefined));
   const backups = h("div", {}, note("Listing the backups…"));
-  poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (answer) => fill(backups, restorable((listed = answer))), () => (listed = null));
+  poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (answer) => {
+    listed = answer;
+    fill(backups, restorable(answer));
+    showFindings();
+  }, () => (listed = backupLine("unknown: the listing has failed", "warning")));
   return [h("h1", {}, "Overview"), status, current, card("Restorable from backups", backups)];
 }

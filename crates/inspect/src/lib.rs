@@ -4,7 +4,7 @@
 //!   background, and counts the traffic by prefix and by client.
 //! - [`traffic`] observes the calls for `sternpost top`, and [`rules`] checks those of
 //!   `sternpost limit`.
-//! - [`doctor`] turns a member's state into findings.
+//! - [`doctor`] turns a member's state into findings and a summary.
 //! - [`browse`], [`search`] and [`history`] read keys for the [`console`].
 //!
 //! Memory use is bounded, regardless of the number of keys and clients. Keys are arbitrary user

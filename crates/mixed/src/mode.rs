@@ -37,13 +37,15 @@ pub(crate) fn needs_mixed(others: &[Other], is_voter: bool, keeps: bool) -> Opti
     (2 * count(&mut switched) > count(&mut others.iter())).then_some(false)
 }
 
-/// Whether all other members have answered as Sternpost for `time`, and none keeps mixed mode. A
-/// silent member never counts: it may be an etcd that comes back.
-pub(crate) fn has_settled(others: &[Other], time: Duration) -> bool {
-    others.iter().all(|Other { status, .. }| {
-        matches!(status.kind, Kind::Sternpost(Stage::Mixed | Stage::Native))
-            && status.since.is_some_and(|since| since.elapsed() >= time)
-    })
+/// How long all other members have answered as Sternpost; `None` if one doesn't, or keeps mixed
+/// mode. A silent member never counts: it may be an etcd that comes back.
+pub(crate) fn settled_for(others: &[Other]) -> Option<Duration> {
+    let mut shortest = Duration::MAX;
+    for Other { status, .. } in others {
+        let runs_sternpost = matches!(status.kind, Kind::Sternpost(Stage::Mixed | Stage::Native));
+        shortest = shortest.min(status.since.filter(|_| runs_sternpost)?.elapsed());
+    }
+    Some(shortest)
 }
 
 #[cfg(test)]
@@ -94,10 +96,10 @@ mod tests {
 
     #[test]
     fn mixed_mode_ends_only_after_every_member_has_answered_as_sternpost() {
-        assert!(has_settled(&others("mm"), Duration::ZERO));
-        assert!(!has_settled(&others("mm"), Duration::from_secs(600)));
+        assert!(settled_for(&others("mm")).is_some_and(|it| it < Duration::from_secs(600)));
+        assert_eq!(settled_for(&[]), Some(Duration::MAX));
         for letters in ["me", "m-", "m?", "mk", "mu", "mr"] {
-            assert!(!has_settled(&others(letters), Duration::ZERO), "{letters}");
+            assert_eq!(settled_for(&others(letters)), None, "{letters}");
         }
     }
 }

@@ -257,9 +257,22 @@ impl Mixed {
 
     /// Whether all members have run Sternpost for the settle time, and none keeps mixed mode.
     pub fn has_settled(&self) -> bool {
-        *self.network.stage.borrow() == Stage::Mixed
-            && self.unchanged_for() >= self.settle_time
-            && mode::has_settled(&self.others(), self.settle_time)
+        self.time_to_settle() == Some(Duration::ZERO)
+    }
+
+    /// The rest of the settle time; `None` while a member runs etcd, is silent or keeps mixed mode.
+    pub fn time_to_settle(&self) -> Option<Duration> {
+        if *self.network.stage.borrow() != Stage::Mixed {
+            return None;
+        }
+        let settled_for = mode::settled_for(&self.others())?.min(self.unchanged_for());
+        Some(self.settle_time.saturating_sub(settled_for))
+    }
+
+    /// Whether any member is known to have `--sternpost-keep-mixed`.
+    pub fn is_kept(&self) -> bool {
+        let keeps = |other: &Other| other.status.kind == Kind::Sternpost(Stage::Kept);
+        self.keeps || self.others().iter().any(keeps)
     }
 
     /// How long no member has been added or removed. An operator who removes a member may be about

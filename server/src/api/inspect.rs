@@ -9,11 +9,11 @@ use crate::{
     rpc,
     services::Services,
 };
-use std::{sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 use sternpost_config::ConsoleMode;
 use sternpost_inspect::{
     self as inspect, UsageScan,
-    doctor::{self, Facts, Observation, Samples, StoredData},
+    doctor::{self, BackupState, Facts, Observation, Samples, StoredData, Summary},
 };
 use sternpost_proto::sternpostpb as pb;
 use sternpost_storage::{ReadError, ReadView};
@@ -187,6 +187,7 @@ async fn report(
                 traffic,
             });
         }
+        now.report.summary = Summary::new(slice::from_ref(&now), Vec::new()).lines();
         if request.details {
             now.report.metrics = now.metrics.0;
             now.report.configuration = doctor::configuration(config);
@@ -214,6 +215,12 @@ fn observe(services: &Services) -> Observation {
         uptime_millis: member.started.elapsed().as_millis() as u64,
         requests: Some(metrics.timed("etcd_server_request_duration_seconds")),
         log_syncs: Some(metrics.timed("etcd_disk_wal_fsync_duration_seconds")),
+        mixed_mode: member.mixed().map(|mixed| pb::MixedMode {
+            is_kept: mixed.is_kept(),
+            settles_unix_millis: mixed.time_to_settle().map_or(0, |left| {
+                (inspect::unix_millis() as i64).saturating_add(left.as_millis() as i64)
+            }),
+        }),
         ..Default::default()
     };
     services.prober.states.describe(&view, &mut report);
@@ -250,12 +257,19 @@ async fn backups(
     _: Actor,
     _: pb::BackupsRequest,
 ) -> Result<pb::BackupsResponse, Status> {
-    crate::backup::restorable(&services.member, &services.prober.states)
+    let seen = on_reader(&services, |it| Ok(observe(it))).await?;
+    let listed = crate::backup::restorable(&services.member, &services.prober.states)
         .await
         .map_err(|error| {
             tracing::warn!(%error, "the backup location can't be listed");
             Status::unavailable("the backup location can't be listed: see this member's log")
-        })
+        })?;
+    let state = BackupState::new(&[seen], Some(&Ok(listed.clone())));
+    Ok(pb::BackupsResponse {
+        summary: state.lines(),
+        findings: Vec::from_iter(state.finding()),
+        ..listed
+    })
 }
 
 async fn history(

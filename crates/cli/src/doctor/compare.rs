@@ -52,9 +52,14 @@ fn is_refuted(diagnosis: &Diagnosis, reporter: &CheckedMember, finding: &Finding
         })
 }
 
+/// Whether the members have the same cluster ID, as far as it is known.
+pub fn is_one_cluster(members: &[CheckedMember]) -> bool {
+    let ids = members.iter().map(|it| it.report.cluster_id);
+    !differ(ids.filter(|id| *id != 0))
+}
+
 fn differences(members: &[CheckedMember]) -> Vec<Finding> {
-    let reports = members.iter().map(|it| &it.report);
-    if differ(reports.map(|it| it.cluster_id).filter(|id| *id != 0)) {
+    if !is_one_cluster(members) {
         return vec![Check::DifferentClusters.at(CLUSTER, "The endpoints belong to different clusters, so clients that use all of them see different data.")];
     }
     let mut found = Vec::new();

@@ -1,6 +1,8 @@
 //! The result of `doctor`, as text and as JSON.
 
+use super::overview::Overview;
 use serde_json::{Value, json};
+use sternpost_inspect::doctor::{BackupState, Expiry};
 use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{Finding, MemberState, ReportResponse};
 
@@ -16,6 +18,8 @@ pub struct CheckedMember {
     pub etcd_version: Option<String>,
     /// etcd's arguments, with their secrets; `None` if it doesn't publish them.
     pub arguments: Option<Vec<String>>,
+    /// The certificate at etcd's client URL. Sternpost's metrics show all of its certificates.
+    pub certificate: Option<Expiry>,
 }
 
 #[derive(Default)]
@@ -29,6 +33,8 @@ pub struct Diagnosis {
     /// Remarks that don't affect the exit code.
     pub notes: Vec<String>,
     pub is_ready_to_switch: Option<bool>,
+    /// `None` unless the checked members run, and form one cluster.
+    pub overview: Option<Overview>,
 }
 
 impl Diagnosis {
@@ -58,7 +64,10 @@ impl Diagnosis {
             .iter()
             .map(|(subject, why)| format!("Not checked: {subject}: {why}.\n"));
         let notes = self.notes.iter().map(|note| format!("{note}\n"));
+        let overview = self.overview.as_ref();
+        let lacks_backups = overview.is_some_and(|it| it.backups == BackupState::NotConfigured);
         let result = match self.findings.len() {
+            0 if lacks_backups => "no findings, but the cluster takes no backups".to_owned(),
             0 => "no findings".to_owned(),
             1 => "1 finding".to_owned(),
             count => format!("{count} findings"),
@@ -73,7 +82,8 @@ impl Diagnosis {
         };
         let details: String = findings.chain(missing).chain(notes).collect();
         format!(
-            "{details}Checked {}: {result}.\n{verdict}",
+            "{}{details}Checked {}: {result}.\n{verdict}",
+            overview.map(Overview::text).unwrap_or_default(),
             self.checked.join(", ")
         )
     }
@@ -93,6 +103,7 @@ impl Diagnosis {
             "checked": self.checked, "notChecked": Value::from_iter(missing),
             "findings": Value::from_iter(findings), "notes": self.notes,
             "readyToSwitch": self.is_ready_to_switch,
+            "summary": self.overview.as_ref().map(Overview::json),
         });
         format!("{all}\n")
     }

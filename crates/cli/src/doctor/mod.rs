@@ -2,12 +2,14 @@
 //! stopped member.
 //!
 //! `survey` asks each member for its findings. etcd has none to give, and a member without a quorum
-//! accepts no login, so `outside` checks those by their API and metrics. `compare` merges the results.
+//! accepts no login, so `outside` checks those by their API and metrics. `compare` merges the
+//! results, and `overview` sums them up.
 
 mod bundle;
 mod compare;
 mod diagnosis;
 mod outside;
+mod overview;
 mod survey;
 mod switch;
 
@@ -17,6 +19,7 @@ use crate::{
 };
 use clap::Args;
 use diagnosis::Diagnosis;
+use overview::Overview;
 use std::{
     io::{self, Write},
     path::{Path, PathBuf},
@@ -28,6 +31,8 @@ use sternpost_storage::layout::Marker;
 use survey::Survey;
 
 /// Find the problems of a cluster or a stopped member, and what to do about them
+///
+/// Begins with a summary of the members, the backups and the certificates.
 ///
 /// Also works on etcd. Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
 ///
@@ -107,7 +112,7 @@ impl Doctor {
 
     async fn running(&self) -> anyhow::Result<Diagnosis> {
         let cluster = self.connection.open()?;
-        let mut survey = Survey::new(&cluster, self.bundle.is_some());
+        let mut survey = Survey::new(&cluster);
         survey.ask_endpoints().await;
         match self.cluster || self.ready_to_switch {
             true => survey.ask_other_members().await,
@@ -115,6 +120,11 @@ impl Doctor {
         }
         let mut diagnosis = survey.finish();
         compare::merge(&mut diagnosis);
+        if !diagnosis.members.is_empty() && compare::is_one_cluster(&diagnosis.members) {
+            let overview = Overview::collect(&cluster, &diagnosis.members).await;
+            diagnosis.findings.extend(overview.backups.finding());
+            diagnosis.overview = Some(overview);
+        }
         if self.ready_to_switch && !diagnosis.members.is_empty() {
             switch::check(&cluster, &mut diagnosis).await;
         }

@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, time::Duration};
 use sternpost_inspect::{
-    doctor::{self, Counters, Facts, Observation, Samples, StoredData},
+    doctor::{self, Counters, Expiry, Facts, Observation, Samples, StoredData},
     unix_millis,
 };
 use sternpost_process::logging;
@@ -77,25 +77,18 @@ async fn check(
     now: Observation,
     stored: StoredData,
 ) -> CheckedMember {
-    let own = now
-        .report
-        .members
-        .iter()
-        .find(|it| it.id == now.report.member_id);
-    let name = own.map_or(format!("{:x}", now.report.member_id), |it| it.name.clone());
+    let (name, is_etcd) = (now.name(), !now.is_sternpost());
     let mut findings = diagnose(&name, &before, &now, stored);
     let Observation {
         mut report,
         metrics,
     } = now;
-    let is_etcd = metrics.sum("sternpost_build_info") == 0.;
-    if is_etcd && let Some(ends) = endpoint.certificate_expires().await {
-        findings.extend(doctor::certificate(
-            &name,
-            "The certificate in --cert-file",
-            ends as f64,
-        ));
-    }
+    let certificate = match is_etcd {
+        true => endpoint.certificate_expires().await,
+        false => None,
+    };
+    let certificate = certificate.map(|ends| Expiry::served(&name, ends));
+    findings.extend(certificate.as_ref().and_then(Expiry::finding));
     let arguments = arguments(endpoint).await;
     let words = arguments.iter().flatten().map(String::as_str);
     let no_fsync = words
@@ -114,6 +107,7 @@ async fn check(
         report,
         etcd_version: version.filter(|_| is_etcd),
         arguments,
+        certificate,
         ..CheckedMember::default()
     }
 }

@@ -20,18 +20,15 @@ use sternpost_proto::sternpostpb::{MemberState, ReportRequest};
 /// A diagnosis in progress.
 pub struct Survey<'a> {
     cluster: &'a RemoteCluster,
-    /// Whether to collect the contents of a bundle.
-    details: bool,
     /// For each URL that was asked, the ID of the member that answered, or the error.
     answers: BTreeMap<String, Result<u64, RemoteError>>,
     diagnosis: Diagnosis,
 }
 
 impl<'a> Survey<'a> {
-    pub fn new(cluster: &'a RemoteCluster, details: bool) -> Self {
+    pub fn new(cluster: &'a RemoteCluster) -> Self {
         Self {
             cluster,
-            details,
             answers: BTreeMap::new(),
             diagnosis: Diagnosis::default(),
         }
@@ -171,7 +168,8 @@ impl<'a> Survey<'a> {
                 .report(ReportRequest {
                     diagnose: true,
                     recount,
-                    details: self.details,
+                    // The summary needs the metrics, which the client URL may not serve.
+                    details: true,
                 })
                 .await
         };
@@ -237,6 +235,12 @@ fn complete(known: &mut CheckedMember, mut other: CheckedMember) {
         std::mem::swap(known, &mut other);
     }
     if known.report.metrics.is_empty() && !other.report.metrics.is_empty() {
+        // Only the metrics show which members answer.
+        for state in &mut known.report.members {
+            let mut measured = other.report.members.iter();
+            state.is_reachable = state.id == other.report.member_id
+                || measured.any(|it| it.id == state.id && it.is_reachable);
+        }
         known.report.findings.append(&mut other.report.findings);
         known.report.quota_bytes = other.report.quota_bytes;
         known.report.metrics = other.report.metrics;

@@ -8,9 +8,9 @@ use sternpost_proto::{
         maintenance_client::MaintenanceClient,
     },
     sternpostpb::{
-        ChangeLimitsRequest, LimitsRequest, LimitsResponse, ReportRequest, ReportResponse,
-        TrafficRequest, TrafficResponse, UsageRequest, UsageResponse,
-        inspect_client::InspectClient,
+        BackupsRequest, BackupsResponse, ChangeLimitsRequest, LimitsRequest, LimitsResponse,
+        ReportRequest, ReportResponse, TrafficRequest, TrafficResponse, UsageRequest,
+        UsageResponse, inspect_client::InspectClient,
     },
 };
 use tonic::{Request, Response, Status, transport::Channel};
@@ -68,6 +68,15 @@ impl Endpoint<'_> {
         };
         self.call(limit, request, async |channel, request| {
             InspectClient::new(channel).report(request).await
+        })
+        .await
+    }
+
+    /// The states that a Sternpost member finds in its backup location.
+    pub async fn backups(&self) -> Result<BackupsResponse, RemoteError> {
+        let limit = self.cluster.command_timeout;
+        self.call(limit, BackupsRequest {}, async |channel, request| {
+            InspectClient::new(channel).backups(request).await
         })
         .await
     }

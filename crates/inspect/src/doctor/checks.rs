@@ -1,6 +1,6 @@
 //! Everything that the doctor can find. `docs/reference/findings.md` is generated from this table.
 
-use super::{cluster, data, host, load};
+use super::{cluster, data, expiry, host, load};
 use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::Finding;
 
@@ -66,11 +66,17 @@ checks! {
     BackupsFail: critical "backups-fail",
         ("The backup store returns errors."),
         "See the member's log for the error. Check --sternpost-backup-url and the credentials.";
+    BackupsNotChecked: warning "backups-not-checked",
+        ("A member has a backup location, but can't list it for the doctor."),
+        "See the member's log for the error. `sternpost backup verify` checks the backups without a member.";
+    BackupsNotRestorable: critical "backups-not-restorable",
+        ("The cluster has a backup location, but a restore without options would not yield the newest state that was backed up. The first backup is not complete, files are missing, or a copy of the cluster writes to the same location."),
+        "`sternpost backup list` shows the timelines and gaps, and `sternpost backup verify` tries a restore. `sternpost backup save` takes a full backup now. Give each copy of the cluster its own location.";
     CertificateExpired: critical "certificate-expired",
         ("A certificate or a CA has expired."),
         REPLACE_FILES;
     CertificateExpires: warning "certificate-expires",
-        ("A member's certificate, or a CA in that certificate's chain, expires in less than {} days. The finding also appears if all of the member's trusted CAs expire that soon.", host::CERTIFICATE_DAYS_MIN),
+        ("A member's certificate, or a CA in that certificate's chain, expires in less than {} days. The finding also appears if all of the member's trusted CAs expire that soon.", expiry::CERTIFICATE_DAYS_MIN),
         REPLACE_FILES;
     ClockSkew: warning "clock-skew",
         ("Two members' clocks differ by more than {} ms.", cluster::SKEW_MILLIS_MAX),
@@ -146,7 +152,7 @@ checks! {
         "Start it, or check the network and its certificates. The quorum doesn't depend on it.";
     MixedMode: warning "mixed-mode",
         ("The cluster is in mixed mode, so it may still have etcd members. The finding says which members run etcd and which run Sternpost."),
-        "Until mixed mode ends, take backups with `etcdctl snapshot save`. The mode ends once all members have run Sternpost for the time set by --sternpost-mixed-settle-time. It doesn't end while a member has --sternpost-keep-mixed.";
+        "Until mixed mode ends, a restore reaches only the last full backup. The mode ends once all members have run Sternpost for the time set by --sternpost-mixed-settle-time. It doesn't end while a member has --sternpost-keep-mixed.";
     NoCompaction: warning "no-compaction",
         ("The store holds more than {} old revisions. Auto-compaction is off, and no client has compacted in the last day.", data::OLD_REVISIONS_MAX),
         "Set --auto-compaction-retention=1h.";

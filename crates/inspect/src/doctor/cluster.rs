@@ -111,7 +111,7 @@ fn mixed_mode(members: &[MemberState]) -> Finding {
     });
     let kinds = kinds.collect::<Vec<_>>().join(", ");
     Check::MixedMode.at(CLUSTER, &format!(
-            "The cluster is in mixed mode, so Sternpost's backups, state digests and automatic membership wait: {kinds}."
+            "The cluster is in mixed mode, so the archive of changes, state digests and automatic membership wait: {kinds}."
         ))
 }
 

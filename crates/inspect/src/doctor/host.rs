@@ -1,6 +1,6 @@
 //! Checks of this member's disks, file descriptors, certificates and backups.
 
-use super::{Check, Facts, RECENT_MINUTES};
+use super::{Check, Expiry, Facts, RECENT_MINUTES};
 use std::path::Path;
 use sternpost_proto::sternpostpb::{Finding, Timed};
 
@@ -19,7 +19,6 @@ pub const WORKING_BYTES: u64 = 512 << 20;
 /// The share of the descriptor limit that triggers a warning. At about 80 % of the limit, new
 /// clients start to wait.
 pub const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
-pub const CERTIFICATE_DAYS_MIN: f64 = 14.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     let (metrics, name) = (&facts.now.metrics, facts.name);
@@ -36,18 +35,8 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
             ),
         ));
     }
-    for kind in ["certificate", "ca"] {
-        for (labels, ends) in
-            metrics.series(&format!("sternpost_tls_{kind}_expiry_timestamp_seconds"))
-        {
-            let side = if labels.contains("peer") { "peer-" } else { "" };
-            let what = match kind {
-                "ca" => format!("A CA in --{side}trusted-ca-file or --{side}cert-file"),
-                _ => format!("The certificate in --{side}cert-file"),
-            };
-            found.extend(certificate(name, &what, ends));
-        }
-    }
+    let expiries = Expiry::in_metrics(name, metrics);
+    found.extend(expiries.iter().filter_map(Expiry::finding));
     found.extend(backups(facts));
     found
 }
@@ -75,17 +64,6 @@ fn backups(facts: &Facts<'_>) -> Vec<Finding> {
         ));
     }
     found
-}
-
-/// A finding if a certificate expires soon. `ends` is in seconds since 1970.
-pub fn certificate(subject: &str, what: &str, ends: f64) -> Option<Finding> {
-    let days = (ends - crate::unix_millis() as f64 / 1000.) / 86_400.;
-    if days < 0. {
-        let problem = format!("{what} has expired.");
-        return Some(Check::CertificateExpired.at(subject, &problem));
-    }
-    let problem = format!("{what} expires in {days:.1} days.");
-    (days < CERTIFICATE_DAYS_MIN).then(|| Check::CertificateExpires.at(subject, &problem))
 }
 
 /// The finding for `--unsafe-no-fsync`.

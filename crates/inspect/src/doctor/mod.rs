@@ -10,22 +10,26 @@
 mod checks;
 mod cluster;
 mod data;
+mod expiry;
 mod history;
 mod host;
 mod load;
 mod peers;
 mod samples;
 mod stored;
+mod summary;
 #[cfg(test)]
 mod tests;
 
 pub use checks::Check;
 pub use cluster::version_mismatch;
+pub use expiry::Expiry;
 pub use history::{Counters, History};
-pub use host::{certificate, disk_space, no_fsync};
+pub use host::{disk_space, no_fsync};
 pub use peers::PeerStates;
 pub use samples::Samples;
 pub use stored::StoredData;
+pub use summary::{BackupListing, BackupState, Quorum, Restorable, Summary, WayBack};
 
 use sternpost_config::Config;
 use sternpost_process::logging::{redact_address, redact_text};
@@ -43,6 +47,37 @@ pub struct Observation {
     pub report: ReportResponse,
     /// Its metrics.
     pub metrics: Samples,
+}
+
+impl Observation {
+    /// The member's name, or its ID if the report lacks the name.
+    pub fn name(&self) -> String {
+        let id = self.report.member_id;
+        let own = self.report.members.iter().find(|it| it.id == id);
+        own.map_or(format!("{id:x}"), |it| it.name.clone())
+    }
+
+    /// Whether the metrics are those of Sternpost.
+    pub fn is_sternpost(&self) -> bool {
+        self.metrics.sum("sternpost_build_info") > 0.
+    }
+
+    /// Whether the report tells voters from learners, which metrics alone don't, and which members
+    /// answer, which etcd's API alone doesn't.
+    pub fn knows_members(&self) -> bool {
+        let mut members = self.report.members.iter();
+        !self.metrics.0.is_empty() && members.any(|it| !it.client_urls.is_empty())
+    }
+
+    /// Whether the member has `--sternpost-backup-url`.
+    pub fn has_backup_location(&self) -> bool {
+        self.metrics.sum("sternpost_backup_configured") > 0.
+    }
+
+    /// Whether this is the member that takes the cluster's backups.
+    pub fn takes_backups(&self) -> bool {
+        self.metrics.sum("sternpost_backup_active") > 0.
+    }
 }
 
 /// Everything that the checks look at.
