@@ -1,5 +1,6 @@
 //! The process's interface to the operating system: logging, messages to the service manager,
-//! thread scheduling, limits of descriptors and memory, progress reports, and text for terminals.
+//! thread scheduling, limits of descriptors and memory, progress reports, temporary directories,
+//! and text for terminals.
 //!
 //! The server and all offline commands use this crate. It holds no member state.
 
@@ -10,5 +11,6 @@ pub mod descriptors;
 pub mod logging;
 pub mod memory;
 pub mod progress;
+pub mod scratch;
 mod seccomp;
 pub mod text;

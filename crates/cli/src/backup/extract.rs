@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 use sternpost_backup::Location;
@@ -223,11 +223,18 @@ fn printable(key: &[u8]) -> String {
 /// into directories.
 fn write_files(directory: &Path, prefix: &str, keys: &[KeyValue]) -> anyhow::Result<()> {
     let path_error = |path: &Path, error: io::Error| anyhow!("{}: {error}", path.display());
-    fs::create_dir_all(directory).map_err(|error| path_error(directory, error))?;
+    // The names of the files reveal the keys.
+    let mut private = fs::DirBuilder::new();
+    private.recursive(true).mode(0o700);
+    private
+        .create(directory)
+        .map_err(|error| path_error(directory, error))?;
     for kv in keys {
         let path = directory.join(split_long(&file_name(&kv.key[prefix.len()..])));
         let parent = path.parent().unwrap_or(directory);
-        fs::create_dir_all(parent).map_err(|error| path_error(parent, error))?;
+        private
+            .create(parent)
+            .map_err(|error| path_error(parent, error))?;
         let mut options = fs::OpenOptions::new();
         // Never overwrite an existing file: it may contain the user's work.
         let file = options.write(true).create_new(true).mode(0o600).open(&path);
@@ -316,6 +323,15 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(again.contains("exists"), "{again}");
+    }
+
+    #[test]
+    fn other_users_cannot_list_the_extracted_keys() {
+        use std::os::unix::fs::MetadataExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let to = dir.path().join("keys");
+        write_files(&to, "", &[kv(b"a", b"1")]).unwrap();
+        assert_eq!(fs::metadata(to).unwrap().mode() & 0o077, 0);
     }
 
     #[test]

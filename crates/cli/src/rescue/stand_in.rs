@@ -2,10 +2,9 @@
 
 use anyhow::{anyhow, bail};
 use std::{
-    env,
-    fs::{self, File, Permissions, TryLockError},
+    fs::{self, File, TryLockError},
     io,
-    os::unix::fs::{PermissionsExt as _, symlink},
+    os::unix::fs::symlink,
     path::Path,
 };
 use sternpost_config::Config;
@@ -13,12 +12,12 @@ use sternpost_datadir::{
     inventory::{Holding, Inventory},
     takeover::{self, EtcdMember, ReplacedLog, TakeoverNote, Target},
 };
+use sternpost_process::scratch::Scratch;
 use sternpost_raft::OpenError;
 use sternpost_storage::{
     Fault,
     layout::{self, Marker},
 };
-use tempfile::TempDir;
 
 /// The file of RocksDB that holds only the name of the newest manifest.
 const CURRENT: &str = "CURRENT";
@@ -30,7 +29,7 @@ pub struct StandIn {
     pub inventory: Inventory,
     /// The damage that the files work around.
     pub damage: Option<String>,
-    _dir: TempDir,
+    _dir: Scratch,
     _etcd_lock: Option<File>,
 }
 
@@ -49,7 +48,7 @@ impl StandIn {
         if !found.has_store() || named.is_some_and(|it| found.store.join(it).is_file()) {
             return Ok(None);
         }
-        let dir = scratch()?;
+        let dir = Scratch::new()?;
         let manifest = link_store(&found.store, dir.path());
         let manifest = manifest.map_err(|error| anyhow!("{}: {error}", found.store.display()))?;
         Ok(manifest.map(|manifest| Self {
@@ -74,7 +73,7 @@ impl StandIn {
         if let Err(TryLockError::WouldBlock) = lock.try_lock_shared() {
             bail!("{name} is in use by another process: stop the member first");
         }
-        let dir = scratch()?;
+        let dir = Scratch::new()?;
         eprintln!("converting {name} and its log in {}", dir.path().display());
         let (store, wal) = (layout::store(dir.path()), layout::log(dir.path(), None));
         layout::make_dir(&store).and_then(|()| layout::make_dir(&wal))?;
@@ -137,10 +136,4 @@ fn link_store(store: &Path, links: &Path) -> io::Result<Option<String>> {
     }
     let write = |(_, name)| fs::write(links.join(CURRENT), format!("{name}\n")).map(|()| name);
     newest.map(write).transpose()
-}
-
-fn scratch() -> anyhow::Result<TempDir> {
-    let private = Permissions::from_mode(layout::PRIVATE);
-    let created = tempfile::Builder::new().permissions(private).tempdir();
-    created.map_err(|error| anyhow!("{}: {error}", env::temp_dir().display()))
 }
