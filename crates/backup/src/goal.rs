@@ -1,7 +1,11 @@
 //! The ways to say which state to restore.
 
+use anyhow::bail;
 use chrono::{DateTime, SecondsFormat, Utc};
 use std::{fmt, str::FromStr};
+
+/// A time may come from another host, whose clock is a little ahead.
+const CLOCK_SKEW_MILLIS_MAX: i64 = 5000;
 
 /// A point in a cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +18,22 @@ pub enum RestoreGoal {
     Time(DateTime<Utc>),
     /// Exactly one state.
     Point(RestorePoint),
+}
+
+impl RestoreGoal {
+    /// Refuses a time after `now_millis`. Such a time would select the newest state, with the very
+    /// mistake that the operator wants to undo.
+    pub fn check_is_past(self, now_millis: i64) -> anyhow::Result<()> {
+        if let Self::Time(time) = self
+            && time.timestamp_millis() - CLOCK_SKEW_MILLIS_MAX > now_millis
+        {
+            bail!(
+                "--at-time {self} is in the future (it is {} now): check its time zone, or leave it out to get the newest state",
+                format_time(now_millis)
+            );
+        }
+        Ok(())
+    }
 }
 
 impl fmt::Display for RestoreGoal {

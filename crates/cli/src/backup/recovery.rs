@@ -3,12 +3,14 @@
 use super::{Backups, source::print_warnings, taken_at};
 use crate::progress::progress;
 use anyhow::{anyhow, bail};
-use std::{env, path::Path};
+use chrono::Utc;
+use std::path::Path;
 use sternpost_backup::{
-    Backup, Base, Change, Context, FetchError, Reached, Replay, RestoreGoal, RestorePlan,
+    Backup, Base, Change, Context, FetchError, Reached, Replay, RestoreGoal, RestorePlan, Timeline,
     format_time, lineage,
 };
 use sternpost_datadir::snapshot::{self, Compactions, File, NoSpace};
+use sternpost_process::scratch::Scratch;
 use sternpost_proto::internal::timeline::Cause;
 use sternpost_storage::{HashKv, Importer, StatePoint};
 
@@ -23,7 +25,8 @@ pub struct Recovery<'a> {
     pub base: Base,
     /// The state that was reached.
     pub reached: StatePoint,
-    reached_unix_millis: i64,
+    /// When the cluster reached that state.
+    pub reached_unix_millis: i64,
     /// The context of that state, after [`Self::restore`].
     pub context: Context,
 }
@@ -31,6 +34,12 @@ pub struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     /// Finds the state at a moment, and downloads the full backup for it.
     pub fn open(source: &'a Backups, moment: Option<RestoreGoal>) -> anyhow::Result<Self> {
+        if let Some(moment) = moment {
+            // The members' clocks may be ahead of this host's.
+            let files = source.timelines().flat_map(Timeline::names);
+            let now_millis = Utc::now().timestamp_millis();
+            moment.check_is_past(files.map(|it| it.unix_millis).fold(now_millis, i64::max))?;
+        }
         Self::of(source, source.target(&source.scope, moment)?)
     }
 
@@ -148,8 +157,7 @@ fn download(source: &Backups, full: &Backup) -> Result<Base, FetchError> {
         .block_on(repository.describe(full))
         .map_err(|error| FetchError::Inaccessible(error.to_string()))?
         .ok_or_else(|| FetchError::Damaged("its metadata file is damaged".to_owned()))?;
-    let scratch =
-        tempfile::tempdir().map_err(|error| FetchError::local(&env::temp_dir(), &error))?;
+    let scratch = Scratch::new().map_err(|error| FetchError::Local(error.to_string()))?;
     let path = scratch.path().join("snapshot");
     let mut received = progress("downloading", full.bytes);
     runtime.block_on(repository.fetch(full, &path, &mut |bytes| received.reach(bytes)))?;
