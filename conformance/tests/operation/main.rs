@@ -3,6 +3,7 @@
 mod archive;
 mod backups;
 mod compose;
+mod drill;
 mod hosts;
 mod object_stores;
 mod package;
