@@ -12,8 +12,9 @@ Usage:
   sternpost [flags]                 start a server; without flags it stores its data in
                                     default.etcd and serves clients on http://localhost:2379
   sternpost --config-file <file>    start a server configured by a YAML or JSON file
-  sternpost --check-config [flags]  check flags, variables, config file and certificates without
-                                    starting a server; the exit code is 0 if they are valid
+  sternpost --check-config [flags]  check flags, variables, config file, certificates and the
+                                    backup location without starting a server; the exit code is 0
+                                    if they are valid
   sternpost --version               print the versions
   sternpost help                    list the other commands: snapshot, hashkv, defrag, check,
                                     migrate, backup, cluster, usage, top, limit, doctor and others
