@@ -4,6 +4,9 @@
 //! copy it. So every member has the file, and it is a short text unless etcd may still start on it.
 //! etcd and etcdutl refuse the text, whereas they would turn a missing or empty file into an empty
 //! database. etcd's own database stays next to it under another name, for `unlock-etcd`.
+//!
+//! A socket would make a backup script's `cp` fail. But earlier versions don't start next to one,
+//! and `tar` drops it, after which etcd starts on the copy and deletes the member's log.
 
 use super::{
     database::Database,
