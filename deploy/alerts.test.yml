@@ -215,19 +215,15 @@ tests:
       - *quiet
       - <<: *firing
         exp_samples: [{labels: '{alertname="BackupsMissing"}', value: 1}]
-  - name: backups wait in mixed mode for more than a day
+  - name: old backups can't be deleted
     interval: 1m
     input_series:
-      - {series: 'up{job="etcd",instance="a"}', values: 1x1500}
-      - {series: 'sternpost_mixed_mode{job="etcd",instance="a"}', values: 1x1500}
-      - {series: 'sternpost_backup_configured{job="etcd",instance="a"}', values: 1x1500}
-      - {series: 'sternpost_backup_active{job="etcd",instance="a"}', values: 0x1500}
-      - {series: 'sternpost_backup_last_success_timestamp_seconds{job="etcd",instance="a"}', values: 0x1500}
+      - *up
+      - {series: 'sternpost_backup_prune_failing{job="etcd",instance="a"}', values: 0x60 1x120}
     promql_expr_test:
       - *quiet
       - <<: *firing
-        eval_time: 25h
-        exp_samples: [{labels: '{alertname="BackupsMissing"}', value: 1}]
+        exp_samples: [{labels: '{alertname="BackupPruningFails"}', value: 1}]
   - name: the archive falls behind
     interval: 1m
     input_series:

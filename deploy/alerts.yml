@@ -160,13 +160,10 @@ groups:
           summary: Backups have failed for ten minutes.
           description: The log of the member where this metric is not 0 names the error. Clients are not affected.
           runbook_url: docs/operating/runbook.md#backupsfail
-      # Backups wait in mixed mode. That counts only once it has lasted for a day.
       - alert: BackupsMissing
         expr: >-
           max by (job) (sternpost_backup_configured{job="etcd"}) > 0
           and max by (job) (sternpost_backup_active{job="etcd"} * sternpost_backup_last_success_timestamp_seconds{job="etcd"}) == 0
-          unless (max by (job) (sternpost_mixed_mode{job="etcd"}) == 1
-          unless max by (job) (sternpost_mixed_mode{job="etcd"} offset 1d) == 1)
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -184,6 +181,14 @@ groups:
           summary: The newest full backup is {{ $value | humanizeDuration }} old.
           description: Check --sternpost-backup-schedule and the members' logs.
           runbook_url: docs/operating/runbook.md#backupold
+      - alert: BackupPruningFails
+        expr: max by (job) (sternpost_backup_prune_failing{job="etcd"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Old backups can't be deleted, so the backup location keeps growing.
+          description: The log of the member where this metric is 1 names the error.
+          runbook_url: docs/operating/runbook.md#backuppruningfails
       - alert: ArchiveBehind
         expr: max by (job) (sternpost_backup_archive_lag_seconds{job="etcd"}) > 300
         for: 5m

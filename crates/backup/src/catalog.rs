@@ -17,7 +17,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Lists the files of all clusters, or of one, and reads the metadata of the full backups.
+    /// Lists the files of all clusters, or of one, and reads the descriptions and the heartbeats.
     pub async fn load(repository: &Repository, cluster: Option<&str>) -> anyhow::Result<Self> {
         let mut found = repository.list(cluster).await?;
         let fulls = [&mut found.complete, &mut found.lost];
@@ -37,7 +37,11 @@ impl Catalog {
             .buffered(CONCURRENT_DOWNLOADS)
             .try_collect()
             .await?;
-        Ok(Self::new(described, found))
+        let mut catalog = Self::new(described, found);
+        for timeline in &mut catalog.timelines {
+            timeline.heartbeat = repository.heartbeat(&timeline.cluster, timeline.id).await?;
+        }
+        Ok(catalog)
     }
 
     /// Like [`Self::load`], but includes the other clusters if the credentials allow it. A restore
@@ -181,15 +185,7 @@ impl Catalog {
                 .iter()
                 .filter(|it| scope.contains(it) && it.has_data())
         };
-        let is_current = |timeline: &&Timeline| {
-            let now = timeline.end();
-            let mut ends = all().flat_map(|other| other.supersedes.iter().flatten());
-            !ends.any(|then| {
-                then.timeline == now.timeline
-                    && now.index <= then.index
-                    && now.unix_millis <= then.unix_millis
-            })
-        };
+        let is_current = |it: &&Timeline| !all().any(|newer| it.is_replaced_by(newer));
         let is_abandoned = |it: &Timeline| {
             let began_later = |other: &Timeline| {
                 !other.fulls.is_empty() && other.lineage[0].began_unix_millis > it.end().unix_millis

@@ -4,9 +4,10 @@
 //! refuse uploads with one. So a refused upload is repeated with a checksum, and if that succeeds,
 //! all later uploads have one.
 
-use crate::recorded_upload::Bucket;
+use crate::{error::status, recorded_upload::Bucket};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use http::StatusCode;
 use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload, ObjectMeta,
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
@@ -16,9 +17,6 @@ use object_store::{
     path::Path,
 };
 use std::{fmt, sync::OnceLock};
-
-/// The status of a refused upload. `object_store` exposes it only in the text of its error.
-const REFUSED: &str = "400 Bad Request";
 
 /// An S3 client that learns from single uploads whether checksums are needed.
 pub struct ChecksumsOnDemand {
@@ -60,7 +58,7 @@ impl ObjectStore for ChecksumsOnDemand {
             .put_opts(path, data.clone(), options.clone())
             .await
         {
-            Err(refusal) if refusal.to_string().contains(REFUSED) => {
+            Err(refusal) if status(&refusal) == Some(StatusCode::BAD_REQUEST) => {
                 let builder = self.builder.clone();
                 let client = builder.with_checksum_algorithm(Checksum::SHA256).build()?;
                 let put = client

@@ -1,6 +1,6 @@
 //! The metadata of a backup.
 
-use crate::lineage::Branch;
+use crate::{Recipients, lineage::Branch};
 use anyhow::anyhow;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use prost::Message as _;
@@ -50,6 +50,9 @@ pub struct Description {
     /// The terms up to the backup's state: an `internal::History` message in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<String>,
+    /// The public keys that the file is encrypted for. Earlier versions don't record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipients: Option<Recipients>,
 }
 
 /// Why a backup was taken.
@@ -65,7 +68,7 @@ pub enum Reason {
     Manual,
 }
 
-/// How far a timeline had come. If it has more files later, its cluster was still running.
+/// How far a timeline had come. More files or another heartbeat show that its cluster went on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimelineEnd {
     /// The ID of the timeline.
@@ -74,6 +77,9 @@ pub struct TimelineEnd {
     pub index: u64,
     /// The highest time in the names of its files.
     pub unix_millis: i64,
+    /// The time in its heartbeat. Earlier versions don't record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heartbeat_unix_millis: Option<i64>,
 }
 
 impl Description {
@@ -130,6 +136,12 @@ impl Description {
     #[must_use]
     pub fn history(&self) -> Option<History> {
         History::decode(&BASE64_STANDARD.decode(self.terms.as_ref()?).ok()?[..]).ok()
+    }
+
+    /// Whether a server took the backup, rather than `backup save`.
+    #[must_use]
+    pub fn is_automatic(&self) -> bool {
+        self.reason != Reason::Manual || self.history_id.is_some()
     }
 
     /// Checks that a restored store has the HashKV that the cluster had.

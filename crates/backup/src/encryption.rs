@@ -7,6 +7,7 @@ use age::{
 };
 use anyhow::{anyhow, bail};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File},
     io::{self, BufReader, Read as _, Write},
@@ -26,20 +27,30 @@ pub struct Keys {
     pub identities: Option<Identities>,
 }
 
-/// The age public keys that backups are encrypted for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The age public keys that backups are encrypted for. An empty list is the operator's decision
+/// against encryption.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recipients(Vec<String>);
 
 impl Recipients {
-    /// Parses public keys such as `age1...`; `None` if there are none.
+    /// Parses public keys such as `age1...`, or the word `none`. Returns `None` for an empty flag.
     pub fn parse(keys: &[String]) -> anyhow::Result<Option<Self>> {
         let keys: Vec<String> = keys.iter().map(|key| key.trim().to_owned()).collect();
+        if keys == ["none"] {
+            return Ok(Some(Self(Vec::new())));
+        }
         if let Some(wrong) = keys.iter().position(|key| recipient(key).is_none()) {
             // Don't quote the key: it may be a secret key passed by mistake.
             let number = wrong + 1;
             bail!("key {number} is not a public key in the age format, such as age1...");
         }
         Ok((!keys.is_empty()).then_some(Self(keys)))
+    }
+
+    /// Whether there is a key to encrypt for.
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        !self.0.is_empty()
     }
 
     /// Encrypts data that fits into memory.

@@ -1,6 +1,8 @@
 //! Formats errors from object stores: one line with the cause and the remedy, without secrets.
 
 use crate::secrets;
+use http::StatusCode;
+use object_store::RetryError;
 use std::{error::Error as _, io, path::Path};
 
 /// Why a full backup could not be downloaded. Only damage is a fault of the backup.
@@ -39,8 +41,6 @@ pub enum StoreError {
 
 /// The most characters kept of an error. A proxy may answer with a whole web page.
 const CHARS_MAX: usize = 1000;
-/// The status of a request without permission. For listings, only object_store's text has it.
-const FORBIDDEN: &str = "403 Forbidden";
 const SET_REGION: &str = "set AWS_REGION to the region of the bucket";
 /// Remedies, by a phrase in the error. The first match applies.
 const REMEDIES: [(&str, &str); 9] = [
@@ -64,7 +64,10 @@ const REMEDIES: [(&str, &str); 9] = [
         "ContainerNotFound",
         "create the container or correct the URL",
     ),
-    (FORBIDDEN, "check the credentials and their permissions"),
+    (
+        "403 Forbidden",
+        "check the credentials and their permissions",
+    ),
 ];
 
 /// Converts an error to a [`StoreError`], with its innermost cause, such as a refused certificate.
@@ -76,12 +79,18 @@ pub fn store_error(error: object_store::Error) -> anyhow::Error {
     {
         text = format!("{text}: {cause}");
     }
-    let is_forbidden = text.contains(FORBIDDEN);
+    let is_forbidden = status(&error) == Some(StatusCode::FORBIDDEN);
     let text = explain(&secrets::hide(text));
     match is_forbidden {
         true => StoreError::Forbidden(text).into(),
         false => StoreError::Failed(text).into(),
     }
+}
+
+/// The status with which the store has answered a failed request.
+pub fn status(error: &object_store::Error) -> Option<StatusCode> {
+    let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    causes.find_map(|cause| cause.downcast_ref::<RetryError>()?.status())
 }
 
 /// Whether the store has refused a request for lack of permission.

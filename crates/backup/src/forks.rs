@@ -1,9 +1,10 @@
 //! Compares the files of one timeline by their terms (docs/adr/0047).
 //!
 //! A server begins a new timeline when it finds a file with a state that it never had. But
-//! `backup save` can't tell, so a cluster that was rolled back may continue its old timeline.
+//! `backup save` can't begin one, so a cluster that was rolled back may continue its old timeline.
+//! Two clusters that etcd founded with equal flags share a timeline too.
 
-use crate::{Full, Name, Repository, Timeline};
+use crate::{Backup, Full, Name, Repository, Timeline};
 use anyhow::bail;
 use sternpost_proto::internal::History;
 use sternpost_storage::terms::{Relation, compare};
@@ -39,14 +40,47 @@ impl Timeline {
         }
         Ok(history)
     }
+
+    /// Whether a server took a full backup whose terms contradict `history`.
+    #[must_use]
+    pub fn belongs_to_rival_of(&self, history: &History) -> bool {
+        let automatic = self.fulls.iter().filter(|it| it.description.is_automatic());
+        let mut all = automatic.filter_map(|it| it.description.history());
+        all.any(|it| compare(history, &it).have_parted)
+    }
+
+    /// The full backups with which a history ends, other than the newest full backup.
+    pub fn rivals(&self) -> impl Iterator<Item = &Backup> {
+        let earlier = self.fulls.iter().rev().skip(1).map(|it| &it.backup);
+        earlier.filter(|it| self.ends_a_history(it))
+    }
+
+    /// Whether a full backup may have writes that all later full backups lack. Backups without the
+    /// IDs of terms are assumed to continue each other.
+    pub(crate) fn ends_a_history(&self, backup: &Backup) -> bool {
+        let Some(at) = self.fulls.iter().position(|it| it.backup == *backup) else {
+            return false;
+        };
+        let terms = |full: &Full| full.description.history().unwrap_or_default();
+        let has_ids = |history: &History| history.applied.iter().any(|it| it.id != 0);
+        let own = terms(&self.fulls[at]);
+        let continues = |later: History| match compare(&later, &own).relation {
+            Relation::Contains => true,
+            Relation::IsContained | Relation::Forked => false,
+            Relation::Unknown => !has_ids(&later),
+        };
+        has_ids(&own) && !self.fulls[at + 1..].iter().map(terms).any(continues)
+    }
 }
 
 /// Without terms, only a state that was saved after a later one shows a rollback.
 fn has_forked(full: &Full, last: Name, history: &History) -> bool {
     let name = full.backup.name;
-    match compare(history, &full.description.history().unwrap_or_default()).relation {
+    let comparison = compare(history, &full.description.history().unwrap_or_default());
+    match comparison.relation {
         Relation::Contains => false,
         Relation::IsContained | Relation::Forked => true,
+        Relation::Unknown if comparison.have_parted => true,
         Relation::Unknown => {
             last.is_full() && name.index < last.index && name.unix_millis > last.unix_millis
         }
@@ -56,7 +90,7 @@ fn has_forked(full: &Full, last: Name, history: &History) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Backup, Description};
+    use crate::Description;
     use sternpost_proto::internal::TermSpan;
 
     /// Term 2 up to entry 5, and then writes in a term 3 with this ID.
@@ -74,6 +108,49 @@ mod tests {
         }
     }
 
+    /// The same terms and indexes in another cluster.
+    fn twin(last: u64) -> History {
+        let mut twin = history(30, last);
+        twin.applied[0].id = 20;
+        twin
+    }
+
+    fn full(name: Name, terms: Option<&History>) -> Full {
+        Full {
+            backup: Backup {
+                cluster: String::new(),
+                name,
+                bytes: 0,
+            },
+            description: Description::default().with_history(terms),
+        }
+    }
+
+    #[test]
+    fn retention_keeps_the_last_backup_of_each_history() {
+        let all = [
+            (6, history(3, 6)),
+            (7, twin(7)),
+            (8, twin(8)),
+            (9, history(4, 9)),
+            (10, history(3, 10)),
+            (11, history(3, 11)),
+        ];
+        let fulls = all.map(|(index, terms)| full(name(index, index as i64), Some(&terms)));
+        let timeline = Timeline {
+            fulls: fulls.into(),
+            ..Timeline::default()
+        };
+        let retention = crate::Retention {
+            count: 1,
+            period: std::time::Duration::ZERO,
+            includes_manual: true,
+        };
+        let expired = retention.expired(&timeline, 1);
+        let expired: Vec<u64> = expired.iter().map(|it| it.name.index).collect();
+        assert_eq!(expired, [6, 7, 10]);
+    }
+
     fn name(index: u64, unix_millis: i64) -> Name {
         Name {
             index,
@@ -88,17 +165,11 @@ mod tests {
             (name(8, 1), Some(history(3, 8)), false),
             (name(8, 1), Some(history(4, 8)), true),
             (name(20, 1), Some(history(4, 20)), true),
+            (name(8, 1), Some(twin(8)), true),
             (name(8, 1), None, false),
             (name(8, 3), None, true),
         ] {
-            let full = Full {
-                backup: Backup {
-                    cluster: String::new(),
-                    name: name_of_full,
-                    bytes: 0,
-                },
-                description: Description::default().with_history(terms.as_ref()),
-            };
+            let full = full(name_of_full, terms.as_ref());
             assert_eq!(
                 has_forked(&full, name(10, 2), &history(3, 10)),
                 expected,

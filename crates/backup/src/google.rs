@@ -27,7 +27,8 @@ pub fn open(bucket: &str) -> anyhow::Result<GoogleCloudStorage> {
             check_url(name, &format!("http://{host}/"))?;
         }
     }
-    let mut builder = GoogleCloudStorageBuilder::new();
+    // Keys are deleted one at a time, and not every compatible server has the batch endpoint.
+    let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     let mut account_file = None;
     for (key, value) in settings::<GoogleConfigKey>("GOOGLE_")? {
         match key {

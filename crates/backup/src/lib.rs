@@ -17,6 +17,7 @@
 //! * [`BackupPlan`]: the server's flags;
 //! * [`Schedule`]: when backups are due;
 //! * [`Keys`]: encryption with age;
+//! * [`Heartbeat`]: shows that a cluster still runs, and for which keys it encrypts;
 //! * [`increment`]: the format of increments;
 //! * [`Catalog`] and [`Timeline`]: the files of a location, and the states that they restore;
 //! * [`RestorePlan`]: the state that a [`RestoreGoal`] means, and each [`Change`] that leads to
@@ -37,6 +38,7 @@ mod error;
 mod forks;
 mod goal;
 mod google;
+mod heartbeat;
 pub mod increment;
 mod legacy;
 pub mod lineage;
@@ -65,6 +67,7 @@ pub use description::{Description, Reason, TimelineEnd};
 pub use encryption::{Identities, Keys, Recipients, is_encrypted};
 pub use error::FetchError;
 pub use goal::{RestoreGoal, RestorePoint, format_time};
+pub use heartbeat::Heartbeat;
 pub use location::Location;
 pub use mistake::Mistake;
 pub use name::{Backup, Name};

@@ -19,7 +19,7 @@ pub struct BackupPlan {
     pub archive_every: Option<Duration>,
     /// Whether full backups are compressed.
     pub compresses: bool,
-    /// The public keys to encrypt for; `None` for no encryption.
+    /// The public keys to encrypt for; `None` for those that the location records.
     pub recipients: Option<Recipients>,
     /// The maximum rate of uploads; `None` for no limit.
     pub bytes_per_sec: Option<u64>,
@@ -58,7 +58,7 @@ impl BackupPlan {
             retention: Retention {
                 count: config.sternpost_backup_retention,
                 period: config.sternpost_backup_keep_for.unwrap_or_default(),
-                counts_manual: false,
+                includes_manual: false,
             },
             archive_every: Some(interval).filter(|interval| !interval.is_zero()),
             compresses: config.sternpost_backup_compress,

@@ -2,6 +2,7 @@
 //! an object store).
 
 mod prune;
+mod recipients;
 mod scope;
 
 pub use scope::Scope;
@@ -11,6 +12,7 @@ use crate::{
     download,
     encryption::{self, Keys, NO_IDENTITY, Recipients},
     error::{FetchError, is_forbidden, store_error},
+    heartbeat::Heartbeat,
     increment,
     listing::{self, is_cluster},
     location::{Location, Store},
@@ -106,6 +108,10 @@ impl Repository {
         Self { compresses, ..self }
     }
 
+    fn recipients(&self) -> Option<&Recipients> {
+        self.keys.recipients.as_ref().filter(|it| it.encrypts())
+    }
+
     /// Lists the backups of all clusters, or of one. Other objects are ignored.
     pub async fn list(&self, cluster: Option<&str>) -> anyhow::Result<Listing> {
         let files = self.all_files(cluster).await?;
@@ -174,7 +180,7 @@ impl Repository {
     /// Starts the upload of a snapshot of about `bytes` bytes. The backup counts as complete only
     /// after [`Self::describe_upload`] has written its metadata file.
     pub async fn upload(&self, cluster: &str, name: Name, bytes: u64) -> anyhow::Result<Upload> {
-        let cipher = self.keys.recipients.as_ref().map(Recipients::cipher);
+        let cipher = self.recipients().map(Recipients::cipher);
         let cipher = cipher.transpose()?;
         let compressor = self.compresses.then(compressor).transpose()?;
         let file = self.path(cluster, &name.to_string());
@@ -204,7 +210,10 @@ impl Repository {
         name: Name,
         description: &Description,
     ) -> anyhow::Result<Backup> {
-        let json = serde_json::to_vec_pretty(description)?;
+        let json = serde_json::to_vec_pretty(&Description {
+            recipients: self.recipients().cloned(),
+            ..description.clone()
+        })?;
         let cluster = &description.cluster_id;
         let target = self.path(cluster, &format!("{name}{DESCRIPTION}"));
         self.put(&target, json).await?;
@@ -259,7 +268,7 @@ impl Repository {
 
     /// Encodes an increment as a file: compressed, and encrypted if there are recipients.
     pub fn encode(&self, increment: Increment) -> std::io::Result<Vec<u8>> {
-        match &self.keys.recipients {
+        match self.recipients() {
             Some(recipients) => increment::encode(&increment::seal(increment, recipients)?),
             None => increment::encode(&increment),
         }
@@ -273,6 +282,35 @@ impl Repository {
         file: Vec<u8>,
     ) -> anyhow::Result<()> {
         self.put(&self.path(cluster, &name.to_string()), file).await
+    }
+
+    /// Records that a cluster ran on a timeline at a time, and for which keys it encrypts.
+    pub async fn save_heartbeat(
+        &self,
+        cluster: &str,
+        timeline: u64,
+        unix_millis: i64,
+    ) -> anyhow::Result<()> {
+        let json = serde_json::to_vec_pretty(&Heartbeat {
+            unix_millis,
+            recipients: self.keys.recipients.clone(),
+        })?;
+        let path = self.path(cluster, &Heartbeat::file_name(timeline));
+        self.put(&path, json).await
+    }
+
+    /// Reads the heartbeat of a timeline; `None` if it is missing or damaged.
+    pub(crate) async fn heartbeat(
+        &self,
+        cluster: &str,
+        timeline: u64,
+    ) -> anyhow::Result<Option<Heartbeat>> {
+        let name = Heartbeat::file_name(timeline);
+        let Some(found) = self.get_named(cluster, &name).await? else {
+            return Ok(None);
+        };
+        let json = found.bytes().await.map_err(store_error)?;
+        Ok(serde_json::from_slice(&json).ok())
     }
 
     /// Downloads increments, several at a time, and decodes one at a time.
@@ -329,8 +367,12 @@ impl Repository {
     /// Starts a download; `None` if the file doesn't exist.
     async fn get(&self, backup: &Backup, suffix: &str) -> anyhow::Result<Option<GetResult>> {
         let name = format!("{}{suffix}", backup.name);
-        let found = self.get_at(&self.path(&backup.cluster, &name)).await?;
-        match self.escaped_path(&backup.cluster, &name) {
+        self.get_named(&backup.cluster, &name).await
+    }
+
+    async fn get_named(&self, cluster: &str, name: &str) -> anyhow::Result<Option<GetResult>> {
+        let found = self.get_at(&self.path(cluster, name)).await?;
+        match self.escaped_path(cluster, name) {
             Some(path) if found.is_none() => unless_forbidden(self.get_at(&path).await),
             _ => Ok(found),
         }

@@ -16,8 +16,8 @@ pub struct Retention {
     pub count: usize,
     /// How far back restores must be possible.
     pub period: Duration,
-    /// Whether the backups of `backup save` count.
-    pub counts_manual: bool,
+    /// Whether the backups of `backup save` count, and may be deleted.
+    pub includes_manual: bool,
 }
 
 impl Retention {
@@ -65,6 +65,7 @@ impl Retention {
         expired
             .iter()
             .map(|(it, _)| *it)
+            .filter(|it| !timeline.ends_a_history(it))
             .chain(archive)
             .chain(timeline.legacy.increments_before(secs.unwrap_or(i64::MIN)))
             .cloned()
@@ -77,7 +78,7 @@ impl Retention {
             let full = timeline.fulls.iter().find(|it| it.backup == *backup);
             match full.map(|it| it.description.reason) {
                 Some(Reason::Schedule) | None => true,
-                Some(Reason::Manual) => self.counts_manual,
+                Some(Reason::Manual) => self.includes_manual,
                 Some(Reason::Repair) => false,
             }
         };

@@ -37,7 +37,8 @@ pub fn open(bucket: &str, options: &S3Options) -> anyhow::Result<ChecksumsOnDema
         true => profile.settings()?,
         false => ProfileSettings::default(),
     };
-    let mut builder = AmazonS3Builder::new();
+    // A bulk deletion reports a missing or forbidden key only in the text of its error.
+    let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
     if let Some(file) = variable("AWS_CA_BUNDLE").or(of_profile.ca_bundle) {
         builder = builder.with_client_options(trusting(&file)?);
     }

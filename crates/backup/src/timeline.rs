@@ -1,7 +1,8 @@
 //! The files of one timeline, and the ranges of states that they restore.
 
 use crate::{
-    Backup, Description, Name, RestorePoint, TimelineEnd, format_time, legacy, lineage::Branch,
+    Backup, Description, Heartbeat, Name, RestorePoint, TimelineEnd, format_time, legacy,
+    lineage::Branch,
 };
 use std::fmt;
 
@@ -41,6 +42,8 @@ pub struct Timeline {
     pub damaged: Vec<Backup>,
     /// Unfinished uploads.
     pub incomplete: Vec<Backup>,
+    /// The last heartbeat of the cluster on this timeline.
+    pub heartbeat: Option<Heartbeat>,
     /// Files of format 1. They belong to the timeline whose ID is the cluster ID.
     pub(crate) legacy: legacy::Files,
 }
@@ -101,7 +104,21 @@ impl Timeline {
             timeline: self.id,
             index: self.names().map(|it| it.index).max().unwrap_or(0),
             unix_millis: times.max().unwrap_or(0),
+            heartbeat_unix_millis: self.heartbeat_millis(),
         }
+    }
+
+    /// Whether `newer` has superseded this timeline, and this one hasn't gone on since.
+    pub(crate) fn is_replaced_by(&self, newer: &Self) -> bool {
+        let mut ends = newer.supersedes.iter().flatten();
+        let Some(then) = ends.find(|it| it.timeline == self.id) else {
+            return false;
+        };
+        let now = self.end();
+        // The beginning of `newer` counts too, because earlier versions record no heartbeat.
+        let is_silent = now.heartbeat_unix_millis == then.heartbeat_unix_millis
+            || now.heartbeat_unix_millis <= Some(newer.lineage[0].began_unix_millis);
+        is_silent && now.index <= then.index && now.unix_millis <= then.unix_millis
     }
 
     /// The name of the state at a log index.

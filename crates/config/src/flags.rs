@@ -502,7 +502,7 @@ flags! {
     sternpost_backup_archive_interval: Duration as Period = "10s" => Supported;
     /// Compress full backups with zstd. To use such a backup with etcd's etcdutl, first decompress it with `zstd -d`.
     sternpost_backup_compress: bool as Bool = "false" => Supported;
-    /// Encrypt backups in the age format, for these public keys (age1...).
+    /// Encrypt backups in the age format, for these public keys (age1...). Without this flag, the cluster keeps the keys of its earlier backups. `none` turns encryption off.
     sternpost_backup_recipients: Vec<String> as List = "" => Supported;
     /// Maximum rate of uploads in bytes per second. 0 means no limit.
     sternpost_backup_bandwidth: u64 as Uint = "0" => Supported;

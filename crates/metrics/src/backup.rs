@@ -20,6 +20,8 @@ families! {
         failures: counter("sternpost_backup_failures_total");
         /// When backups or archiving started to fail, in seconds since 1970. It is 0 while both work.
         failing_since: gauge("sternpost_backup_failing_since_timestamp_seconds");
+        /// 1 if the last attempt to delete old backups has failed.
+        prune_failing: gauge("sternpost_backup_prune_failing");
         /// The newest archived revision.
         archived_revision: gauge("sternpost_backup_archived_revision");
         /// Age in seconds of the oldest change that is not archived yet. It is 0 if all changes are archived.
@@ -48,7 +50,12 @@ impl Backup {
 
     /// Resets the gauges that are meaningful only while this member takes the cluster's backups.
     pub fn ended(&self) {
-        for gauge in [&self.active, &self.failing_since, &self.archive_lag] {
+        for gauge in [
+            &self.active,
+            &self.failing_since,
+            &self.prune_failing,
+            &self.archive_lag,
+        ] {
             gauge.set(0);
         }
     }

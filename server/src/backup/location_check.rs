@@ -202,9 +202,11 @@ async fn foreign_file(
         .max()
         .filter(|it| journal.point(it.index).is_none());
     if let (None, Some(newest)) = (foreign, newest) {
-        match compare(&history, &timeline.history_of(repository, newest).await?).relation {
+        let comparison = compare(&history, &timeline.history_of(repository, newest).await?);
+        match comparison.relation {
             Relation::Contains => return Ok(None),
             Relation::IsContained | Relation::Forked => return Ok(Some(newest)),
+            Relation::Unknown if comparison.have_parted => return Ok(Some(newest)),
             Relation::Unknown => {}
         }
     }

@@ -7,6 +7,7 @@
 //!   selected. They share a `session`. `failures` reports their errors and delays their retries.
 //! - `snapshots` takes full backups. `archive` uploads increments (files with consecutive log
 //!   entries), which `increments` builds from the store's journal and the MVCC history.
+//! - `heartbeat` shows in the location that the cluster still runs.
 //! - `location_check` verifies that the files in the location still restore the newest state.
 //! - `backlog` runs on every member, so that each one can continue the archive. So does
 //!   `mount_check`, which warns of a wrong directory.
@@ -15,6 +16,7 @@ mod archive;
 mod backlog;
 mod context;
 mod failures;
+mod heartbeat;
 mod increments;
 mod listing;
 mod location_check;

@@ -225,14 +225,17 @@ async fn prune(session: &BackupSession<'_>, repository: &Repository) {
             .prune(own, session.context.plan.retention, Utc::now())
             .await
     };
-    match pruned.await {
+    let pruned = pruned.await;
+    let metrics = &session.context.reader.member.metrics.backup;
+    metrics.prune_failing.set(pruned.is_err().into());
+    match pruned {
         Ok(deleted) => {
             for old in deleted {
                 tracing::info!(backup = %old, "deleted an old backup");
             }
         }
         Err(error) => {
-            session.context.reader.member.metrics.backup.failures.inc();
+            metrics.failures.inc();
             tracing::error!(
                 %error,
                 "deleting old backups failed; retrying after the next backup"

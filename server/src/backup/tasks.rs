@@ -1,8 +1,10 @@
 //! Runs the backup tasks for the length of a session.
 
-use super::{archive, context::Context, location_check, session::BackupSession, snapshots};
+use super::{
+    archive, context::Context, heartbeat, location_check, session::BackupSession, snapshots,
+};
 use std::time::Duration;
-use sternpost_backup::{Keys, Repository, Scope, Timeline};
+use sternpost_backup::{Catalog, Keys, Recipients, Repository, Scope, Timeline};
 use tokio::time::{sleep, timeout};
 
 /// How long the tasks may take to finish or abort their uploads when the session ends.
@@ -12,6 +14,7 @@ const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The name under which errors of `open` are reported.
 const OPENING: &str = "opening the backup location";
+const RECIPIENTS_FLAG: &str = "--sternpost-backup-recipients";
 
 /// Takes backups until the session ends.
 pub async fn run(context: &Context) {
@@ -43,7 +46,8 @@ async fn work(session: &BackupSession<'_>) {
     archive::resume(session, &timeline);
     tokio::join!(
         snapshots::run(session, &repository, timeline),
-        archive::run(session, &repository)
+        archive::run(session, &repository),
+        heartbeat::run(session, &repository)
     );
 }
 
@@ -69,13 +73,13 @@ async fn open(session: &BackupSession<'_>) -> Option<(Repository, Timeline)> {
     while !session.has_ended() {
         let opened = async {
             let (location, _) = Scope::split(&plan.location).await?;
-            let repository = Repository::create(&location)?.with_keys(Keys {
-                recipients: plan.recipients.clone(),
-                identities: None,
-            });
-            let repository = repository.with_compression(plan.compresses);
+            let repository = Repository::create(&location)?.with_compression(plan.compresses);
             let timeline = location_check::own_timeline(session, &repository).await?;
-            anyhow::Ok((repository, timeline))
+            let keys = Keys {
+                recipients: recipients(session, &repository).await?,
+                identities: None,
+            };
+            anyhow::Ok((repository.with_keys(keys), timeline))
         };
         match opened.await {
             Ok(opened) => {
@@ -86,4 +90,27 @@ async fn open(session: &BackupSession<'_>) -> Option<(Repository, Timeline)> {
         }
     }
     None
+}
+
+/// The keys in the flag, or else those that the location records for the cluster.
+async fn recipients(
+    session: &BackupSession<'_>,
+    repository: &Repository,
+) -> anyhow::Result<Option<Recipients>> {
+    if let Some(given) = &session.context.plan.recipients {
+        return Ok(Some(given.clone()));
+    }
+    let (cluster, lineage) = (session.cluster.as_str(), &session.lineage);
+    let catalog = match lineage.len() {
+        1 => Catalog::load(repository, Some(cluster)).await?,
+        _ => Catalog::load_around(repository, Some(cluster)).await?,
+    };
+    let recorded = repository.recorded_recipients(&catalog, cluster, lineage, RECIPIENTS_FLAG);
+    let recorded = recorded.await?;
+    if recorded.as_ref().is_some_and(Recipients::encrypts) {
+        tracing::info!(
+            "{RECIPIENTS_FLAG} is not set: encrypting for the keys of the cluster's earlier backups"
+        );
+    }
+    Ok(recorded)
 }

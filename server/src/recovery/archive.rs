@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 use sternpost_autojoin::Archive;
-use sternpost_backup::{Catalog, Repository, Timeline, lineage};
+use sternpost_backup::{Catalog, Recipients, Repository, Timeline, lineage};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
 use sternpost_raft::RaftNode;
@@ -51,7 +51,8 @@ impl MemberArchive {
         let mut options = config.sternpost_restore_options.clone();
         // The other options choose a state for a start without data.
         options.retain(|it| it.starts_with("identity="));
-        if options.is_empty() && !config.sternpost_backup_recipients.is_empty() {
+        let recipients = Recipients::parse(&config.sternpost_backup_recipients)?;
+        if options.is_empty() && recipients.is_some_and(|it| it.encrypts()) {
             bail!(
                 "the backups are encrypted: restart the member with --sternpost-restore-options identity=FILE (in the chart: restore.identitySecret), or add --from member"
             );

@@ -80,7 +80,7 @@ impl Files {
         let retention = Retention {
             count,
             period,
-            counts_manual: false,
+            includes_manual: false,
         };
         let expired = retention.expired(&self.catalog().timelines[0], today * DAY_SECS);
         expired.iter().map(|it| it.name.index).collect()
@@ -277,4 +277,38 @@ fn a_member_from_before_a_recovery_finds_the_later_timeline() {
         catalog.highest_revision(&catalog.get(3).unwrap().lineage),
         15
     );
+}
+
+#[test]
+fn a_heartbeat_after_a_restore_keeps_the_idle_original_current() {
+    let mut files = Files::default();
+    files.full(&[1], 10, 1, Reason::Schedule);
+    files.full(&[3, 1], 11, 3, Reason::Schedule);
+    for (day, expected) in [(2, &[3][..]), (4, &[1, 3])] {
+        let mut catalog = files.catalog();
+        catalog.timelines[0].heartbeat = Some(crate::Heartbeat {
+            unix_millis: day * DAY_SECS * 1000,
+            recipients: None,
+        });
+        let current = catalog.current(&Scope::default());
+        assert_eq!(Vec::from_iter(current.iter().map(|it| it.id)), expected);
+    }
+}
+
+#[test]
+fn a_timeline_is_written_for_two_minutes_after_a_file_of_a_server() {
+    let mut files = Files::default();
+    files.full(&[1], 10, 1, Reason::Schedule);
+    files.increment(10, 11, 2);
+    files.full(&[1], 11, 3, Reason::Manual);
+    let mut timeline = files.catalog().timelines.remove(0);
+    timeline.heartbeat = Some(crate::Heartbeat {
+        unix_millis: 4 * DAY_SECS * 1000,
+        recipients: None,
+    });
+    for (day, expected) in [(1, true), (2, true), (3, false), (4, true)] {
+        let after = |secs| chrono::DateTime::from_timestamp(day * DAY_SECS + secs, 0).unwrap();
+        assert_eq!(timeline.is_written(after(100)), expected, "day {day}");
+        assert!(!timeline.is_written(after(130)), "day {day}");
+    }
 }

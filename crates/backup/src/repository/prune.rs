@@ -2,7 +2,8 @@
 
 use super::{DESCRIPTION, Repository, UPLOAD_RECORD, unless_forbidden};
 use crate::{
-    Backup, Location, Retention, Timeline, error::store_error, partial, retention::UPLOAD_SECS_MAX,
+    Backup, Heartbeat, Location, Retention, Timeline, error::store_error, partial,
+    retention::UPLOAD_SECS_MAX,
 };
 use anyhow::anyhow;
 use chrono::{DateTime, TimeDelta, Utc};
@@ -17,9 +18,13 @@ impl Repository {
         retention: Retention,
         now: DateTime<Utc>,
     ) -> anyhow::Result<Vec<Backup>> {
-        let deleted = self
-            .delete_all(retention.expired(timeline, now.timestamp()).iter())
-            .await?;
+        let mut expired = Vec::new();
+        for file in retention.expired(timeline, now.timestamp()) {
+            if retention.includes_manual || !self.is_manual(&file).await? {
+                expired.push(file);
+            }
+        }
+        let deleted = self.delete_all(expired.iter()).await?;
         let before = now - TimeDelta::seconds(UPLOAD_SECS_MAX);
         let interrupted = timeline
             .incomplete
@@ -37,7 +42,19 @@ impl Repository {
     pub async fn delete_timeline(&self, timeline: &Timeline) -> anyhow::Result<Vec<Backup>> {
         self.abort_all(timeline.incomplete.iter()).await?;
         // The full backups go first, so that an interruption leaves no older state as the newest.
-        self.delete_all(timeline.files()).await
+        let deleted = self.delete_all(timeline.files()).await?;
+        let heartbeat = Heartbeat::file_name(timeline.id);
+        self.delete_named(&timeline.cluster, &heartbeat).await?;
+        Ok(deleted)
+    }
+
+    /// Reads the description again, because a timeline has none for files of format 1.
+    async fn is_manual(&self, file: &Backup) -> anyhow::Result<bool> {
+        if !file.name.is_full() {
+            return Ok(false);
+        }
+        let description = self.describe(file).await?;
+        Ok(description.is_some_and(|it| !it.is_automatic()))
     }
 
     async fn abort_all(&self, uploads: impl Iterator<Item = &Backup>) -> anyhow::Result<()> {
@@ -71,12 +88,17 @@ impl Repository {
         };
         for suffix in suffixes {
             let name = format!("{}{suffix}", file.name);
-            self.delete_at(&self.path(&file.cluster, &name)).await?;
-            if let Some(path) = self.escaped_path(&file.cluster, &name) {
-                unless_forbidden(self.delete_at(&path).await)?;
-            }
+            self.delete_named(&file.cluster, &name).await?;
         }
         Ok(())
+    }
+
+    async fn delete_named(&self, cluster: &str, name: &str) -> anyhow::Result<()> {
+        self.delete_at(&self.path(cluster, name)).await?;
+        match self.escaped_path(cluster, name) {
+            Some(path) => unless_forbidden(self.delete_at(&path).await),
+            None => Ok(()),
+        }
     }
 
     async fn delete_at(&self, path: &Path) -> anyhow::Result<()> {

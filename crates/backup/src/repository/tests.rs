@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Catalog, Retention, retention::UPLOAD_SECS_MAX};
+use crate::{Catalog, Reason, Retention, retention::UPLOAD_SECS_MAX};
 use object_store::ObjectStore as _;
 use std::{fs, sync::Arc};
 
@@ -26,7 +26,7 @@ async fn prune(
     let retention = Retention {
         count,
         period: std::time::Duration::ZERO,
-        counts_manual: true,
+        includes_manual: true,
     };
     let mut deleted = Vec::new();
     for timeline in Catalog::load(backups, None).await.unwrap().timelines {
@@ -274,4 +274,74 @@ async fn a_folder_with_an_escaped_name_is_read_and_pruned() {
     );
     assert_eq!(prune(&current, 1, chrono::Utc::now()).await, found[..1]);
     assert_eq!(earlier.list(None).await.unwrap(), Listing::default());
+}
+
+/// Saves a small backup of format 1.
+async fn save(backups: &Repository, unix_secs: i64, reason: Reason) -> Backup {
+    let mut upload = backups.upload(CLUSTER, name(unix_secs), 4).await.unwrap();
+    upload.send("data".into()).await.unwrap();
+    upload.finish().await.unwrap();
+    let description = Description {
+        reason,
+        ..description(4)
+    };
+    let saved = backups.describe_upload(name(unix_secs), &description);
+    saved.await.unwrap()
+}
+
+fn open_in(dir: &tempfile::TempDir, recipients: Option<Recipients>) -> Repository {
+    let location = Location::parse(dir.path().to_str().unwrap()).unwrap();
+    Repository::open(&location).unwrap().with_keys(Keys {
+        recipients,
+        identities: None,
+    })
+}
+
+#[tokio::test]
+async fn a_server_deletes_no_manual_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = open_in(&dir, None);
+    save(&backups, 1, Reason::Manual).await;
+    let old = save(&backups, 2, Reason::Schedule).await;
+    save(&backups, 3, Reason::Schedule).await;
+    let retention = Retention {
+        count: 1,
+        period: std::time::Duration::ZERO,
+        includes_manual: false,
+    };
+    let catalog = Catalog::load(&backups, None).await.unwrap();
+    let deleted = backups.prune(&catalog.timelines[0], retention, chrono::Utc::now());
+    assert_eq!(deleted.await.unwrap(), [old]);
+}
+
+#[tokio::test]
+async fn a_writer_without_keys_gets_those_of_its_cluster() {
+    const KEY: &str = "age16sfwx74axsc8ntcf9dx8ndwd8ugxdz6qdvhsxp8apl94k92su5jsm62779";
+    let dir = tempfile::tempdir().unwrap();
+    let [keys, none] = [KEY, "none"].map(|it| Recipients::parse(&[it.to_owned()]).unwrap());
+    let recorded = async |cluster: &str| {
+        let backups = open_in(&dir, None);
+        let catalog = Catalog::load(&backups, None).await.unwrap();
+        backups
+            .recorded_recipients(&catalog, cluster, &[], "--flag")
+            .await
+    };
+    let saved = save(&open_in(&dir, keys.clone()), 1, Reason::Manual).await;
+    assert_eq!(recorded(CLUSTER).await.unwrap(), keys);
+    assert_eq!(recorded("00000000000000ab").await.unwrap(), None);
+
+    // An earlier version doesn't record the keys.
+    let earlier = open_in(&dir, None);
+    earlier
+        .describe_upload(saved.name, &description(4))
+        .await
+        .unwrap();
+    let refused = recorded(CLUSTER).await.unwrap_err().to_string();
+    assert!(refused.contains("set --flag"), "{refused}");
+
+    for told in [keys, none] {
+        let server = open_in(&dir, told.clone());
+        server.save_heartbeat(CLUSTER, 0xaa, 1).await.unwrap();
+        assert_eq!(recorded(CLUSTER).await.unwrap(), told);
+    }
 }

@@ -5,13 +5,17 @@ use crate::{
     failure::Failure,
     print::{self, Field},
 };
+use chrono::Utc;
 use clap::Args;
-use sternpost_backup::{Backup, Keys, Name, Range, Timeline, format_time};
+use sternpost_backup::{
+    Backup, Catalog, Keys, Location, Name, Range, Scope, Timeline, format_time,
+};
 
 /// List all backups, oldest first
 ///
 /// Also prints the timelines on stderr, with the ranges that can be restored and the gaps between
-/// them. A timeline is a cluster's history without branches: each restore begins a new one.
+/// them, and marks the current one. A timeline is a cluster's history without branches: each
+/// restore begins a new one.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -30,12 +34,16 @@ pub struct List {
 impl List {
     /// Runs the command.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
-        let source = Backups::open(
-            &self.url.location()?,
-            self.timeline.timeline,
-            Keys::default(),
-        );
+        let url = self.url.location()?;
+        let source = Backups::open(&url, self.timeline.timeline, Keys::default());
         let source = source.map_err(Failure::work)?;
+        // In an object store, a folder exists only while it has files.
+        let is_folder = matches!(&url, Location::Bucket { folder, .. } if !folder.is_empty());
+        if is_folder && source.catalog.timelines.is_empty() {
+            return Err(Failure::Work(
+                "the bucket has no such folder of backups: correct the URL, or take the first backup".to_owned(),
+            ));
+        }
         let mut timelines: Vec<&Timeline> = source.timelines().filter(|it| it.has_data()).collect();
         timelines.sort_by_key(|it| it.lineage[0].began_unix_millis);
         if self.ranges {
@@ -46,12 +54,26 @@ impl List {
         }
         let mut backups: Vec<&Backup> = Vec::new();
         for timeline in timelines {
-            eprintln!("{timeline}");
+            eprintln!("{timeline}\n  {}", standing(&source.catalog, timeline));
             backups.extend(timeline.backups());
         }
         backups.retain(|it| source.scope.backup.is_none_or(|name| name == it.name));
         backups.sort_by_key(|it| it.name.unix_millis);
         print::rows(form, &backups.into_iter().map(fields).collect::<Vec<_>>())
+    }
+}
+
+/// Whether a restore without flags uses the timeline, and whether a cluster still writes it.
+fn standing(catalog: &Catalog, timeline: &Timeline) -> String {
+    let current = catalog.current(&Scope::default());
+    let role = match (current.iter().any(|it| it.id == timeline.id), current.len()) {
+        (false, _) => "replaced by a later timeline",
+        (true, 1) => "current: the default of a restore",
+        (true, _) => "current, like another timeline: a restore needs --timeline",
+    };
+    match timeline.is_written(Utc::now()) {
+        true => format!("{role}; written in the last two minutes"),
+        false => role.to_owned(),
     }
 }
 

@@ -6,12 +6,13 @@ use anyhow::bail;
 use chrono::Utc;
 use clap::Args;
 use std::time::Duration;
-use sternpost_backup::{Full, Keys, Retention, Timeline};
+use sternpost_backup::{Backup, Full, Keys, Retention, Timeline};
 use sternpost_config::parse_period;
 
 /// Delete old backups and interrupted uploads
 ///
-/// Keeps the newest backups of each timeline. Unrelated files are never deleted.
+/// Keeps the newest backups of each timeline, and the last backup of each cluster. Unrelated files
+/// are never deleted.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -30,8 +31,9 @@ pub struct Prune {
     keep_for: Option<Duration>,
     #[command(flatten)]
     timeline: TimelineFlag,
-    /// Delete all backups of the timeline given by --timeline
-    #[arg(long, requires = "timeline", conflicts_with_all = ["keep", "keep_for"])]
+    /// Delete the timeline given by --timeline, unless a cluster still writes it, or delete the one
+    /// backup that the URL names
+    #[arg(long, conflicts_with_all = ["keep", "keep_for"])]
     all: bool,
 }
 
@@ -45,48 +47,76 @@ fn period(text: &str) -> Result<Duration, &'static str> {
 impl Prune {
     /// Runs the command.
     pub fn run(&self) -> Result<String, Failure> {
-        let source = Backups::open(
-            &location(&self.url)?,
-            self.timeline.timeline,
-            Keys::default(),
-        );
-        source
-            .and_then(|source| source.runtime.block_on(self.prune(&source)))
-            .map_err(Failure::work)
+        let url = location(&self.url)?;
+        let source = Backups::open(&url, self.timeline.timeline, Keys::default());
+        let source = source.map_err(Failure::work)?;
+        let is_named = source.scope.timeline.is_some() || source.scope.backup.is_some();
+        if self.all && !is_named {
+            return Err(Failure::Arguments(
+                "--all doesn't say what to delete: add --timeline, or append the name of a backup to the URL".to_owned(),
+            ));
+        }
+        if is_named && source.timelines().next().is_none() {
+            return Err(Failure::work(source.scope.not_found()));
+        }
+        let mut report = String::new();
+        for timeline in source.timelines() {
+            let deleted = source.runtime.block_on(self.prune(&source, timeline));
+            for old in deleted.map_err(Failure::work)? {
+                report += &format!("deleted {old}\n");
+            }
+        }
+        Ok(report)
     }
 
-    async fn prune(&self, source: &Backups) -> anyhow::Result<String> {
-        if source.scope.backup.is_some() {
-            bail!("a single backup can't be pruned: remove its name from the URL");
+    async fn prune(&self, source: &Backups, timeline: &Timeline) -> anyhow::Result<Vec<Backup>> {
+        if self.all {
+            return delete(source, timeline).await;
         }
-        if source.scope.timeline.is_some() && source.timelines().next().is_none() {
-            return Err(source.scope.not_found());
+        if source.scope.backup.is_some() {
+            bail!(
+                "the URL names a single backup: remove that name, or pass --all to delete the backup"
+            );
         }
         let retention = Retention {
             count: self.keep.unwrap_or(1) as usize,
             period: self.keep_for.unwrap_or_default(),
-            counts_manual: true,
+            includes_manual: true,
         };
-        let mut deleted = Vec::new();
-        for timeline in source.timelines() {
-            if !self.all && timeline.backups().len() > retention.count {
-                check_newest(source, timeline).await?;
-            }
-            deleted.extend(match self.all {
-                true => source.repository.delete_timeline(timeline).await?,
-                false => {
-                    source
-                        .repository
-                        .prune(timeline, retention, Utc::now())
-                        .await?
-                }
-            });
+        if timeline.backups().len() > retention.count {
+            check_newest(source, timeline).await?;
         }
-        Ok(deleted
-            .iter()
-            .map(|old| format!("deleted {old}\n"))
-            .collect())
+        let pruned = source.repository.prune(timeline, retention, Utc::now());
+        pruned.await
     }
+}
+
+/// Deletes the full backup that the URL names, or else the whole timeline.
+async fn delete(source: &Backups, timeline: &Timeline) -> anyhow::Result<Vec<Backup>> {
+    let backups = timeline.backups();
+    let named = source.scope.backup;
+    let includes_newest = named.is_none() || named == backups.last().map(|it| it.name);
+    if includes_newest && timeline.is_written(Utc::now()) {
+        bail!(
+            "a cluster still writes timeline {}, and needs its newest backup: stop that cluster and wait two minutes, or prune with --keep",
+            timeline.id
+        );
+    }
+    let Some(name) = named else {
+        if let Some(rival) = timeline.rivals().next() {
+            bail!(
+                "timeline {} has several histories, and {rival} may be another cluster's last backup: to delete that backup too, first run this command with its name appended to the URL",
+                timeline.id
+            );
+        }
+        return source.repository.delete_timeline(timeline).await;
+    };
+    let mut files = backups.into_iter().chain(&timeline.damaged);
+    let Some(backup) = files.find(|it| it.name == name && name.is_full()) else {
+        return Err(source.scope.not_found());
+    };
+    source.repository.delete(backup).await?;
+    Ok(vec![backup.clone()])
 }
 
 /// Fails if the newest backup is damaged, because an older one may then be the only intact one.

@@ -1,0 +1,55 @@
+//! The record that a running cluster keeps in its backup location (docs/adr/0049).
+//!
+//! An idle cluster writes no backups, so its files can't tell it from a lost one. Its heartbeat
+//! does: the member that takes the backups rewrites one small file for each timeline.
+
+use crate::{Recipients, Timeline};
+use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A timeline counts as written for this long after a server's last file. That covers a missed
+/// heartbeat and the move of the backups to another member.
+const QUIET_MILLIS: i64 = 120_000;
+/// A file from further in the future was written with a wrong clock, and says nothing about now.
+const CLOCK_SKEW_MILLIS_MAX: i64 = 3_600_000;
+
+/// The content of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    /// A time at which the cluster had a quorum on this timeline.
+    pub unix_millis: i64,
+    /// The keys that the cluster encrypts for; `None` if it was never told any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipients: Option<Recipients>,
+}
+
+impl Heartbeat {
+    /// The longest time between two heartbeats.
+    pub const INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+    pub(crate) fn file_name(timeline: u64) -> String {
+        format!("Heartbeat-{timeline}.json")
+    }
+}
+
+impl Timeline {
+    /// Whether a server has written to the timeline in the last two minutes. Its other files count
+    /// too, because earlier versions write no heartbeat.
+    #[must_use]
+    pub fn is_written(&self, now: DateTime<Utc>) -> bool {
+        let fulls = self.fulls.iter();
+        let automatic = fulls.filter(|it| it.description.is_automatic());
+        let increments = self.all_names().filter(|it| !it.is_full());
+        let names = automatic.map(|it| it.backup.name).chain(increments);
+        let mut times = names
+            .map(|it| it.unix_millis)
+            .chain(self.heartbeat_millis());
+        let now = now.timestamp_millis();
+        times.any(|it| (now - QUIET_MILLIS..now + CLOCK_SKEW_MILLIS_MAX).contains(&it))
+    }
+
+    pub(crate) fn heartbeat_millis(&self) -> Option<i64> {
+        self.heartbeat.as_ref().map(|it| it.unix_millis)
+    }
+}
