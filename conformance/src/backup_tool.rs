@@ -1,11 +1,14 @@
 //! Runs `sternpost backup` and `snapshot restore URL`.
 
-use crate::binaries;
 use crate::command::{ToolOutput, answer, run_with};
 use crate::object_store::SECRET;
 use crate::target::{Kind, Plan, Target};
+use crate::{binaries, preload};
 use std::path::Path;
 use tempfile::TempDir;
+
+/// Part of the error of `backup list` for a folder of a bucket that has no backups yet.
+pub const NO_FOLDER: &str = "no such folder";
 
 /// The command line tool, with the environment variables for an object store.
 #[derive(Clone, Default)]
@@ -15,6 +18,23 @@ pub struct BackupTool {
 }
 
 impl BackupTool {
+    /// A tool whose clock is two hours ahead, so that it takes every timeline for one that has
+    /// ended. Its files are in `dir`.
+    ///
+    /// # Panics
+    /// When they can't be written.
+    #[must_use]
+    pub fn hours_later(dir: &Path) -> Self {
+        let shift = dir.join("later");
+        std::fs::write(&shift, "7200").expect("the directory is writable");
+        let library = preload::library("harness/clock.c", &[], dir);
+        let variables = [(preload::VARIABLE, library), ("STERNPOST_CLOCK", shift)];
+        let variables = variables.map(|(name, path)| (name, path.display().to_string()));
+        Self {
+            variables: variables.into(),
+        }
+    }
+
     /// Runs a command.
     ///
     /// # Panics
@@ -47,10 +67,18 @@ impl BackupTool {
     }
 
     /// The names of all backups, the oldest first.
+    ///
+    /// # Panics
+    /// When the location can't be listed.
     #[must_use]
     pub fn names(&self, url: &str) -> Vec<String> {
-        let listed = self.done(&["backup", "list", "--url", url]);
-        let names = listed.lines().filter_map(|line| line.split(", ").next());
+        let listed = self.run(&["backup", "list", "--url", url]);
+        let is_listed = listed.code == 0 || listed.errors.contains(NO_FOLDER);
+        assert!(is_listed, "{url}: {}", listed.errors);
+        let names = listed
+            .answer
+            .lines()
+            .filter_map(|line| line.split(", ").next());
         names.map(str::to_owned).collect()
     }
 

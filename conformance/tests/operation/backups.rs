@@ -107,7 +107,9 @@ async fn backups_in_an_object_store() {
     };
     save_and_restore(&tool, "s3://backups/etcd", Kind::Sternpost).await;
     save_and_restore(&tool, "s3://backups/other", Kind::Etcd).await;
-    tool.fails(&["backup", "list", "--url", "s3://missing/etcd"]);
+    for missing in ["s3://missing/etcd", "s3://backups/missing"] {
+        tool.fails(&["backup", "list", "--url", missing]);
+    }
     let stranger = BackupTool {
         variables: [
             store.variables().as_slice(),

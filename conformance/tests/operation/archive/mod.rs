@@ -7,6 +7,7 @@ mod life_cycle;
 mod load;
 mod restored;
 mod status;
+mod upgrade;
 
 use load::Load;
 use rand::rngs::StdRng;

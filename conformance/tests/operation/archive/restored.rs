@@ -162,7 +162,9 @@ async fn an_encrypted_backup_restores_by_its_path_and_errors_name_their_cause() 
         errors.contains("TMPDIR") && !errors.contains("unusable"),
         "{errors}"
     );
-    assert!(tool.run(&save).errors.contains("not encrypted"));
+    tool.done(&save);
+    let second = fs::read(format!("{url}/{}", tool.names(&url)[1])).expect("it is listed");
+    assert!(second.starts_with(b"age-"), "the backup is not encrypted");
 }
 
 /// `data/backups.sh` describes the data and the backups, which end at revision 4.
@@ -218,8 +220,7 @@ async fn an_upgraded_cluster_continues_a_location_of_format_1() {
         format!("deleted {}\n", names[0])
     );
     let timeline = names[1].split('-').nth(3).expect("a name of format 2");
-    drop(target);
-    tool.done(&[
+    let all = [
         "backup",
         "prune",
         "--url",
@@ -227,7 +228,10 @@ async fn an_upgraded_cluster_continues_a_location_of_format_1() {
         "--timeline",
         timeline,
         "--all",
-    ]);
+    ];
+    assert!(tool.fails(&all).contains("still writes"));
+    drop(target);
+    BackupTool::hours_later(dir.path()).done(&all);
     assert_eq!(
         tool.done(&["backup", "list", "--url", &url, "--ranges"]),
         ""

@@ -5,6 +5,7 @@ mod mock;
 
 use mock::Mock;
 use std::{process::Command, time::Duration};
+use sternpost_conformance::backup_tool::NO_FOLDER;
 use sternpost_conformance::network::{Network, isolate_thread};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::tls::{authority::Subject, pki::Pki};
@@ -39,7 +40,7 @@ fn empty_bucket(request: &str) -> (u16, &'static str) {
     }
 }
 
-/// Runs `backup list` with no other variables than the given ones.
+/// Runs `backup list` with no other variables than the given ones. The mocks' buckets are empty.
 fn list(url: &str, variables: &[&[(&str, &str)]]) -> Result<(), String> {
     let mut command = Command::new(binaries::sternpost());
     command
@@ -52,7 +53,8 @@ fn list(url: &str, variables: &[&[(&str, &str)]]) -> Result<(), String> {
         !errors.contains("panic") && !errors.contains("dummy"),
         "{errors}"
     );
-    output.status.success().then_some(()).ok_or(errors)
+    let is_listed = output.status.success() || errors.contains(NO_FOLDER);
+    is_listed.then_some(()).ok_or(errors)
 }
 
 #[track_caller]
@@ -237,6 +239,40 @@ fn uploads_to_a_bucket_with_object_lock_have_checksums() {
         assert!(
             part.contains("uploadId=announced") && part.contains("x-amz-checksum-sha256"),
             "{part}"
+        );
+    });
+}
+
+#[test]
+fn old_backups_are_deleted_one_by_one_and_a_missing_key_is_no_error() {
+    isolated(|| {
+        let store = Mock::start(None, |request| match request.split(' ').next() {
+            Some("GET") if request.contains("list-type") => (
+                200,
+                "<R><Contents><Key>etcd/00000000000000aa/Incr-00000001-00000002-1000</Key>\
+                 <Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified></Contents></R>",
+            ),
+            Some("GET" | "DELETE") => (404, ""),
+            _ => (400, ""),
+        });
+        let output = Command::new(binaries::sternpost())
+            .args([
+                "backup",
+                "prune",
+                "--url=s3://b/etcd",
+                "--timeline=170",
+                "--all",
+            ])
+            .env_clear()
+            .envs(KEYS)
+            .env("AWS_ENDPOINT_URL", format!("http://{}", store.address))
+            .output();
+        let output = output.expect("the program is built");
+        assert!(output.status.success(), "{output:?}");
+        assert!(
+            store
+                .last("DELETE /b/etcd/00000000000000aa/Incr-")
+                .is_some()
         );
     });
 }

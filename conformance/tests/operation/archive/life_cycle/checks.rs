@@ -58,10 +58,16 @@ impl World {
     pub fn run_restore(&mut self, flags: &str) -> Result<(i64, String), String> {
         self.trace.push(format!("restore {flags}"));
         self.restores += 1;
-        let words: Vec<&str> = ["snapshot", "restore", &self.url]
-            .into_iter()
-            .chain(flags.split_whitespace())
-            .collect();
+        let words: Vec<&str> = [
+            "snapshot",
+            "restore",
+            &self.url,
+            "--identity",
+            &self.identity,
+        ]
+        .into_iter()
+        .chain(flags.split_whitespace())
+        .collect();
         let output = BackupTool::default().run(&words);
         if output.code != 0 {
             let says_why = ["restorable", "backup list"]

@@ -206,6 +206,8 @@ impl World {
         );
         self.trace
             .push(format!("damage {kind} to {}", file.display()));
+        self.manual
+            .retain(|name| !file.to_string_lossy().contains(name.as_str()));
         let middle = bytes.len() / 2;
         match kind {
             0 => bytes.truncate(middle),
@@ -232,6 +234,8 @@ impl World {
             "--prefix=none",
             "--timeline",
             &timeline,
+            "--identity",
+            &self.identity,
         ];
         poll("the chain is repaired", Duration::from_millis(700), || {
             BackupTool::default().run(&extract).code == 0

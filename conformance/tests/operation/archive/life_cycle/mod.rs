@@ -1,11 +1,13 @@
 //! Leads a cluster and its backup location through random changes and disasters. A model remembers
 //! every state. Each restore must return one of them, and whatever `backup list` calls restorable
-//! must be restored.
+//! must be restored. After each step, a restore without flags returns the cluster's state or asks,
+//! and an encrypted location holds no plaintext.
 
 mod changes;
 mod checks;
 mod disasters;
 mod model;
+mod rivals;
 mod world;
 
 use rand::seq::IndexedRandom as _;
@@ -34,9 +36,12 @@ enum Step {
     Outage,
     Damage,
     SecondCluster,
+    TrialRestore,
+    Twins,
+    OtherFlags,
 }
 
-const WEIGHTS: [(Step, u32); 16] = [
+const WEIGHTS: [(Step, u32); 19] = [
     (Step::Changes, 14),
     (Step::LargeTransaction, 1),
     (Step::Compaction, 4),
@@ -53,6 +58,9 @@ const WEIGHTS: [(Step, u32); 16] = [
     (Step::Outage, 2),
     (Step::Damage, 2),
     (Step::SecondCluster, 1),
+    (Step::TrialRestore, 2),
+    (Step::Twins, 1),
+    (Step::OtherFlags, 2),
 ];
 
 #[test]
@@ -60,7 +68,7 @@ fn every_restore_returns_a_state_that_the_cluster_had() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let clock = preload::library("harness/clock.c", &[], dir.path());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
-    seeds("1-2", "1-40").run_each(SEEDS_AT_ONCE, |seed| {
+    seeds("1-2", "1-100").run_each(SEEDS_AT_ONCE, |seed| {
         runtime.block_on(async { live(World::new(seed, &clock)).await });
     });
 }
@@ -87,24 +95,34 @@ async fn live(mut world: World) {
                     .await
             }
             Step::Restore => world.restore_and_carry_on().await,
-            Step::ManualBackup => {
-                drop(world.backup(&["save", "--endpoints", world.cluster.endpoint(0)]))
-            }
-            Step::Prune => drop(world.backup(&["prune", "--keep", "2"])),
+            Step::ManualBackup => world.manual_backup(),
+            Step::Prune => world.prune(),
             Step::ClockJump => world.jump_clock().await,
             Step::Outage => world.outage().await,
             Step::Damage => world.damage().await,
             Step::SecondCluster => world.second_cluster().await,
+            Step::TrialRestore => world.trial_restore().await,
+            Step::Twins => world.twins().await,
+            Step::OtherFlags => world.other_flags().await,
         }
+        world.settle().await;
+        world.check_latest().await;
+        world.check_location();
     }
-    world.settle().await;
     world.cluster.kill_all();
     world.check_latest().await;
     world.check_any_revision().await;
     for range in world.ranges() {
         world.check_range(&range).await;
     }
-    world.backup(&["verify", "--timeline", &world.history().timeline]);
+    let timeline = &world.history().timeline;
+    world.backup(&[
+        "verify",
+        "--timeline",
+        timeline,
+        "--identity",
+        &world.identity,
+    ]);
     println!(
         "seed {}: {} timelines, {} restores",
         world.seed,

@@ -2,7 +2,7 @@
 
 use super::model::{History, Record, State};
 use crate::archive::status::cluster_status;
-use crate::archive::{LIMIT, YEARLY_FLAG};
+use crate::archive::{LIMIT, YEARLY_FLAG, age_key};
 use chrono::{DateTime, Utc};
 use rand::{SeedableRng as _, rngs::StdRng};
 use std::fs;
@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 /// Every fifth seed has three members. Each of its timelines waits 12 s for the first backup.
 const THREE_MEMBERS_EVERY: u64 = 5;
+pub const RECIPIENTS: &str = "ETCD_STERNPOST_BACKUP_RECIPIENTS";
 
 pub struct World {
     pub seed: u64,
@@ -27,6 +28,12 @@ pub struct World {
     pub members: usize,
     pub addresses: Addresses,
     pub variables: Vec<(String, PathBuf)>,
+    /// The public key, if the backups are encrypted.
+    pub recipient: Option<String>,
+    /// The file with the secret key.
+    pub identity: String,
+    /// The names of the manual backups that the operator hasn't deleted.
+    pub manual: Vec<String>,
     pub client: Client,
     /// The last one is that of the running cluster.
     pub histories: Vec<History>,
@@ -45,7 +52,7 @@ impl World {
     pub fn new(seed: u64, clock: &Path) -> Self {
         let dir = TempDir::new().expect("the temporary directory is writable");
         let url = dir.path().join("backups");
-        let variables = vec![
+        let mut variables = vec![
             (preload::VARIABLE.to_owned(), clock.to_owned()),
             ("STERNPOST_CLOCK".to_owned(), dir.path().join("clock")),
             ("ETCD_STERNPOST_BACKUP_URL".to_owned(), url.clone()),
@@ -55,6 +62,13 @@ impl World {
                 (seed % 2).to_string().into(),
             ),
         ];
+        let (public, identity) = age_key(dir.path());
+        let recipient = (seed % 4 >= 2).then_some(public);
+        variables.extend(
+            recipient
+                .iter()
+                .map(|key| (RECIPIENTS.to_owned(), key.into())),
+        );
         let members = if seed.is_multiple_of(THREE_MEMBERS_EVERY) {
             3
         } else {
@@ -70,6 +84,9 @@ impl World {
             members,
             addresses,
             variables,
+            recipient,
+            identity,
+            manual: Vec::new(),
             histories: Vec::new(),
             has_unrelated: false,
             has_clock_jumped: false,
@@ -113,9 +130,14 @@ impl World {
         });
         self.record(DateTime::UNIX_EPOCH).await;
         self.settle().await;
+        self.history_mut().timeline = self.unknown_timeline();
+    }
+
+    /// The timeline in the location that the model doesn't have.
+    pub fn unknown_timeline(&self) -> String {
         let mut timelines = self.files().into_iter().map(|(timeline, _)| timeline);
         let new = timelines.find(|id| self.histories.iter().all(|known| known.timeline != *id));
-        self.history_mut().timeline = new.expect("the cluster has begun a timeline");
+        new.expect("a cluster has begun a timeline")
     }
 
     /// Adds the cluster's state to the model.
@@ -219,6 +241,7 @@ pub fn plan(members: usize, variables: &[(String, PathBuf)]) -> Plan {
         .flag("--sternpost-backup-archive-interval=100ms")
         .flag("--sternpost-backup-retention=2")
         .flag("--max-request-bytes=4000000")
+        .flag("--sternpost-if-backups-exist=ignore")
         .flag(YEARLY_FLAG)
         .environment(variables.to_vec())
 }
