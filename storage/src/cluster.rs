@@ -61,6 +61,8 @@ pub(crate) struct ClusterState {
     pub last_keyless_write: u64,
     /// The last terms of the states that the data was restored from.
     pub inherited_terms: Arc<[TermSpan]>,
+    /// The ID of the proposal that completed the takeover from etcd, or 0.
+    pub takeover_id: u64,
     /// The jumps of the revision.
     pub jumps: Arc<RevisionJumps>,
     /// The rules that limit clients and prefixes.
@@ -86,6 +88,7 @@ impl ClusterState {
             terms: history.applied.into(),
             last_keyless_write: history.last_keyless_write,
             inherited_terms: history.inherited.into(),
+            takeover_id: history.takeover,
             jumps: Arc::new(crate::jumps::load(read)?),
             limits: Limits::load(read)?,
             ..Self::default()

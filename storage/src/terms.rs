@@ -77,6 +77,7 @@ pub(crate) fn save(writer: &mut Writer) {
             logged: Vec::new(),
             last_keyless_write: writer.cluster.last_keyless_write,
             inherited: writer.cluster.inherited_terms.to_vec(),
+            takeover: writer.cluster.takeover_id,
         };
         writer.overlay.put_meta(meta::TERMS, &row.encode_to_vec());
     }
@@ -200,6 +201,7 @@ impl ReadView {
             logged: Vec::new(),
             last_keyless_write: self.cluster().last_keyless_write,
             inherited: self.cluster().inherited_terms.to_vec(),
+            takeover: self.cluster().takeover_id,
         }
     }
 }

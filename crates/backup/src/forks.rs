@@ -46,7 +46,7 @@ impl Timeline {
     pub fn belongs_to_rival_of(&self, history: &History) -> bool {
         let automatic = self.fulls.iter().filter(|it| it.description.is_automatic());
         let mut all = automatic.filter_map(|it| it.description.history());
-        all.any(|it| compare(history, &it).have_parted)
+        all.any(|it| are_twins(history, &it) || compare(history, &it).have_parted)
     }
 
     /// The full backups with which a history ends, other than the newest full backup.
@@ -62,22 +62,34 @@ impl Timeline {
             return false;
         };
         let terms = |full: &Full| full.description.history().unwrap_or_default();
-        let has_ids = |history: &History| history.applied.iter().any(|it| it.id != 0);
         let own = terms(&self.fulls[at]);
-        let continues = |later: History| match compare(&later, &own).relation {
-            Relation::Contains => true,
-            Relation::IsContained | Relation::Forked => false,
-            Relation::Unknown => !has_ids(&later),
-        };
-        has_ids(&own) && !self.fulls[at + 1..].iter().map(terms).any(continues)
+        let mut later = self.fulls[at + 1..].iter().map(terms);
+        !later.any(|later| continues(&later, &own))
     }
+}
+
+fn continues(later: &History, earlier: &History) -> bool {
+    let has_ids = |history: &History| history.applied.iter().any(|it| it.id != 0);
+    match compare(later, earlier).relation {
+        _ if are_twins(later, earlier) => false,
+        Relation::Contains => true,
+        Relation::IsContained | Relation::Forked => false,
+        Relation::Unknown => !has_ids(later) || !has_ids(earlier),
+    }
+}
+
+/// Whether two histories began with different takeovers from etcd.
+fn are_twins(one: &History, other: &History) -> bool {
+    one.takeover != 0 && ![0, one.takeover].contains(&other.takeover)
 }
 
 /// Without terms, only a state that was saved after a later one shows a rollback.
 fn has_forked(full: &Full, last: Name, history: &History) -> bool {
     let name = full.backup.name;
-    let comparison = compare(history, &full.description.history().unwrap_or_default());
+    let terms = full.description.history().unwrap_or_default();
+    let comparison = compare(history, &terms);
     match comparison.relation {
+        _ if are_twins(history, &terms) => true,
         Relation::Contains => false,
         Relation::IsContained | Relation::Forked => true,
         Relation::Unknown if comparison.have_parted => true,
@@ -149,6 +161,21 @@ mod tests {
         let expired = retention.expired(&timeline, 1);
         let expired: Vec<u64> = expired.iter().map(|it| it.name.index).collect();
         assert_eq!(expired, [6, 7, 10]);
+    }
+
+    #[test]
+    fn clusters_from_etcd_differ_by_their_takeovers() {
+        let taken_over = |takeover, last| {
+            let mut terms = history(0, last);
+            (terms.applied[0].id, terms.takeover) = (0, takeover);
+            terms
+        };
+        for (takeover, is_twin) in [(0, false), (1, false), (2, true)] {
+            let (earlier, later) = (taken_over(takeover, 8), taken_over(1, 10));
+            assert_eq!(continues(&later, &earlier), !is_twin);
+            let earlier = full(name(8, 1), Some(&earlier));
+            assert_eq!(has_forked(&earlier, name(10, 2), &later), is_twin);
+        }
     }
 
     fn name(index: u64, unix_millis: i64) -> Name {

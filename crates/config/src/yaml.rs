@@ -18,6 +18,7 @@ pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     let text = sternpost_text::decode(bytes).map_err(|error| error.to_string())?;
     let mut documents = serde_yaml_ng::Deserializer::from_str(&text).map(Tree::deserialize);
     let tree = documents.next().unwrap_or(Ok(Tree(Value::Null)));
+    let Tree(tree) = tree.map_err(|error| error.to_string())?;
     // etcd ignores later documents and their errors, but our settings must not be lost in them.
     for Tree(later) in documents.map_while(Result::ok) {
         if let Some(key) = later
@@ -29,7 +30,7 @@ pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
             ));
         }
     }
-    match tree.map_err(|error| error.to_string())?.0 {
+    match tree {
         Value::Object(keys) => Ok(keys),
         Value::Null => Ok(Map::new()),
         _ => Err("it must be a mapping of keys to values, such as `name: m1`".to_owned()),
@@ -162,6 +163,7 @@ mod tests {
     fn only_the_first_document_is_read() {
         for text in [
             "a: 1\n---\nb: [",
+            "a: 1\n---\nb: *c\n---\nd: 2",
             "---\na: 1\n...\n",
             "%YAML 1.1\n---\na: 1",
         ] {

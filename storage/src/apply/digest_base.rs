@@ -17,14 +17,15 @@ use std::sync::Arc;
 ///
 /// `etcd_term` is the last term of the etcd log from which the leader's data was migrated. All
 /// members store the `etcd_term` of the first `DigestBase` entry, because that term identifies
-/// which run of etcd wrote the data.
-pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Response {
+/// which run of etcd wrote the data. They also store the `id` of its proposal.
+pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, id: u64, etcd_term: u64) -> Response {
     set_credential_indexes(txn, index);
     let revision = txn.revision();
     let writer = txn.writer();
     if std::mem::take(&mut writer.cluster.etcd_members) != EtcdMembers::None {
         writer.overlay.delete_meta(meta::ETCD_MEMBERS);
         alarm::set_lifted(writer, None);
+        (writer.cluster.takeover_id, writer.has_unsaved_terms) = (id, true);
         // A leader that runs an earlier version doesn't set `etcd_term`.
         let takeover_terms = (etcd_term > 0).then_some(TakeoverTerms {
             committed_term: etcd_term,

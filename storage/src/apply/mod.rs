@@ -139,7 +139,15 @@ fn verb(txn: &mut WriteTxn<'_>, entry: &Entry, command: &Command) -> Result<Resp
         Verb::RaiseRevision(raise) => Ok(jump::raise(txn, raise)?),
         Verb::Auth(change) => auth::change(txn, change, entry.mark),
         Verb::Login(request) => login::login(txn, request, entry.mark.index),
-        Verb::DigestBase(base) => Ok(digest_base::begin(txn, entry.mark.index, base.etcd_term)),
+        Verb::DigestBase(base) => {
+            let id = command.header.as_ref().map_or(0, |it| it.id);
+            Ok(digest_base::begin(
+                txn,
+                entry.mark.index,
+                id,
+                base.etcd_term,
+            ))
+        }
     }
 }
 

@@ -31,6 +31,26 @@ fn the_journal_holds_nothing_until_no_etcd_can_join() {
     assert_eq!(held_after_compaction(&mut store), 1);
 }
 
+#[test]
+fn the_proposal_that_completes_a_takeover_is_recorded() {
+    let backend = Arc::new(Memory::default());
+    let mut machine = StateMachine::on(backend.clone()).unwrap();
+    machine.writer.cluster.etcd_members = crate::EtcdMembers::Followed;
+    let entries = [1, 2].map(|index| {
+        let mut base = command(Verb::DigestBase(Default::default()));
+        base.header.get_or_insert_default().id = 70 + index;
+        Entry {
+            mark: crate::LogMark { term: 1, index },
+            payload: EntryPayload::Command(Arc::new(base)),
+            is_awaited: false,
+        }
+    });
+    machine.apply_batch(&entries).unwrap();
+    drop(machine);
+    let view = StateMachine::on(backend).unwrap().read_handle().view();
+    assert_eq!(view.term_history().takeover, 71);
+}
+
 /// Returns entries of most kinds.
 fn entries(store: &mut Store) -> Vec<Entry> {
     let mut all = vec![store.next(EntryPayload::Blank)];

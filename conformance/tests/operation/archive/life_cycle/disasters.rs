@@ -90,8 +90,7 @@ impl World {
         self.settle().await;
         self.cluster.kill_all();
         self.cluster.restore_data(&copy);
-        // A forced member that was alone before begins a timeline, and notices nothing.
-        let jumps = mem::replace(&mut self.members, 1) > 1 || variables.is_empty();
+        self.members = 1;
         self.cluster
             .set_environment(0, [self.variables.clone(), variables].concat());
         self.start();
@@ -99,7 +98,7 @@ impl World {
         let seen = self.state().revision;
         wait::until_async("the revision jumps", LIMIT, || async {
             let state = State::read(self.client.clone()).await.ok()?;
-            (!jumps || state.compact_revision > seen).then_some(())
+            (state.compact_revision > seen).then_some(())
         })
         .await;
         self.begin_history(shared).await;
