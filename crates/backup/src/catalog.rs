@@ -1,7 +1,8 @@
 //! The timelines in a location, and the choice between them.
 
 use crate::{
-    Backup, Description, Full, Listing, Repository, RestoreGoal, Scope, Timeline, TimelineEnd,
+    Backup, Description, Full, Heartbeat, Listing, Name, Repository, RestoreGoal, Scope, Timeline,
+    TimelineEnd,
     description::FORMAT,
     lineage::{self, Branch},
     repository::CONCURRENT_DOWNLOADS,
@@ -14,6 +15,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 pub struct Catalog {
     /// The timelines.
     pub timelines: Vec<Timeline>,
+    /// The error that hides the timelines of other clusters.
+    pub(crate) hidden_by: Option<String>,
 }
 
 impl Catalog {
@@ -39,7 +42,9 @@ impl Catalog {
             .await?;
         let mut catalog = Self::new(described, found);
         for timeline in &mut catalog.timelines {
-            timeline.heartbeat = repository.heartbeat(&timeline.cluster, timeline.id).await?;
+            // The cluster of an unreadable heartbeat may still run.
+            let found = repository.heartbeat(&timeline.cluster, timeline.id).await;
+            timeline.heartbeat = found.unwrap_or_else(|_| Some(Heartbeat::now()));
         }
         Ok(catalog)
     }
@@ -51,7 +56,10 @@ impl Catalog {
         cluster: Option<&str>,
     ) -> anyhow::Result<Self> {
         match Self::load(repository, None).await {
-            Err(_) if cluster.is_some() => Self::load(repository, cluster).await,
+            Err(error) if cluster.is_some() => Ok(Self {
+                hidden_by: Some(error.to_string()),
+                ..Self::load(repository, cluster).await?
+            }),
             all => all,
         }
     }
@@ -106,10 +114,7 @@ impl Catalog {
     }
 
     fn timeline_of(&mut self, file: &Backup) -> &mut Timeline {
-        let id = match file.name.timeline {
-            0 => u64::from_str_radix(&file.cluster, 16).unwrap_or(0),
-            id => id,
-        };
+        let id = timeline_id(&file.cluster, file.name);
         let known = self
             .timelines
             .iter()
@@ -131,6 +136,12 @@ impl Catalog {
     #[must_use]
     pub fn get(&self, id: u64) -> Option<&Timeline> {
         self.timelines.iter().find(|it| it.id == id)
+    }
+
+    /// The timeline that a cluster's file would belong to.
+    #[must_use]
+    pub fn timeline_for(&self, cluster: &str, name: Name) -> Option<&Timeline> {
+        self.get(timeline_id(cluster, name))
     }
 
     /// The highest revision in the timelines that are related to a lineage, or may be.
@@ -249,6 +260,14 @@ impl Catalog {
                 ))
             }
         }
+    }
+}
+
+/// Files of format 1 belong to the timeline whose ID is the cluster ID.
+fn timeline_id(cluster: &str, name: Name) -> u64 {
+    match name.timeline {
+        0 => u64::from_str_radix(cluster, 16).unwrap_or(0),
+        id => id,
     }
 }
 

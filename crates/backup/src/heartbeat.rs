@@ -28,6 +28,13 @@ impl Heartbeat {
     /// The longest time between two heartbeats.
     pub const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
+    pub(crate) fn now() -> Self {
+        Self {
+            unix_millis: Utc::now().timestamp_millis(),
+            recipients: None,
+        }
+    }
+
     pub(crate) fn file_name(timeline: u64) -> String {
         format!("Heartbeat-{timeline}.json")
     }
@@ -47,6 +54,24 @@ impl Timeline {
             .chain(self.heartbeat_millis());
         let now = now.timestamp_millis();
         times.any(|it| (now - QUIET_MILLIS..now + CLOCK_SKEW_MILLIS_MAX).contains(&it))
+    }
+
+    /// The keys in the timeline's heartbeat, or of a backup that was encrypted after it had stopped.
+    pub(crate) fn keys_since(&self, heartbeat: Heartbeat) -> Option<Recipients> {
+        let stopped = heartbeat.unix_millis.saturating_add(QUIET_MILLIS);
+        let encrypted = self.fulls.iter().filter(|it| it.is_encrypted());
+        let later = encrypted.filter(|it| it.backup.name.unix_millis > stopped);
+        let last = later.max_by_key(|it| it.backup.name.unix_millis);
+        last.and_then(|it| it.description.recipients.clone())
+            .or(heartbeat.recipients)
+    }
+
+    /// Whether the cluster had no etcd members at its last full backup. From then on, a backup of
+    /// format 1 is of another cluster, unless this one has stopped.
+    #[must_use]
+    pub fn has_left_etcd(&self) -> bool {
+        let history = self.fulls.last().and_then(|it| it.description.history());
+        history.is_some_and(|it| !it.applied.is_empty())
     }
 
     pub(crate) fn heartbeat_millis(&self) -> Option<i64> {

@@ -79,7 +79,7 @@ async fn children(store: &dyn PaginatedListStore, prefix: Path) -> Result<Vec<Pa
 }
 
 /// The names of the clusters' subdirectories.
-pub fn cluster_directories(directory: &std::path::Path) -> io::Result<Vec<String>> {
+fn cluster_directories(directory: &std::path::Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();

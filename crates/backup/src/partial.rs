@@ -1,17 +1,15 @@
 //! Partial files that interrupted uploads leave in a local directory. Each is named after its
 //! backup, followed by `#` and a number. The store's listings don't show these files.
 
-use crate::{listing::cluster_directories, name::Name};
+use crate::name::Name;
 use std::{fs, io, path::Path, time::SystemTime};
 
-/// Deletes the partial files that were last modified before `before`.
-pub fn delete(directory: &Path, before: SystemTime) -> io::Result<()> {
-    for cluster in cluster_directories(directory)? {
-        for file in fs::read_dir(directory.join(cluster))? {
-            let file = file?;
-            if is_partial(&file.file_name().to_string_lossy()) {
-                delete_if_old(&file.path(), before)?;
-            }
+/// Deletes the partial files in a cluster's directory that were last modified before `before`.
+pub fn delete(cluster: &Path, before: SystemTime) -> io::Result<()> {
+    for file in fs::read_dir(cluster)? {
+        let file = file?;
+        if is_partial(&file.file_name().to_string_lossy()) {
+            delete_if_old(&file.path(), before)?;
         }
     }
     Ok(())
@@ -62,7 +60,7 @@ mod tests {
             file.set_modified(now - Duration::from_secs(hours * 3600))
                 .unwrap();
         }
-        delete(dir.path(), now - Duration::from_secs(3600)).unwrap();
+        delete(&cluster, now - Duration::from_secs(3600)).unwrap();
         for (name, _, stays) in table {
             assert_eq!(cluster.join(name).exists(), stays, "{name}");
         }

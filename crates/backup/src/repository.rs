@@ -306,11 +306,23 @@ impl Repository {
         timeline: u64,
     ) -> anyhow::Result<Option<Heartbeat>> {
         let name = Heartbeat::file_name(timeline);
-        let Some(found) = self.get_named(cluster, &name).await? else {
+        let found = match self.get_named(cluster, &name).await {
+            // Under some policies, S3 answers "forbidden" for a missing key.
+            Err(_) if !self.is_listed(&self.path(cluster, &name)).await? => None,
+            found => found?,
+        };
+        let Some(found) = found else {
             return Ok(None);
         };
         let json = found.bytes().await.map_err(store_error)?;
         Ok(serde_json::from_slice(&json).ok())
+    }
+
+    async fn is_listed(&self, file: &Path) -> anyhow::Result<bool> {
+        let folder = file.parent().unwrap_or_default();
+        let objects = listing::objects(&self.store, &self.location, &folder).await;
+        let objects = objects.map_err(store_error)?;
+        Ok(objects.iter().any(|it| it.location == *file))
     }
 
     /// Downloads increments, several at a time, and decodes one at a time.

@@ -115,9 +115,11 @@ impl Timeline {
             return false;
         };
         let now = self.end();
-        // The beginning of `newer` counts too, because earlier versions record no heartbeat.
-        let is_silent = now.heartbeat_unix_millis == then.heartbeat_unix_millis
-            || now.heartbeat_unix_millis <= Some(newer.lineage[0].began_unix_millis);
+        // Earlier versions record no heartbeat.
+        let is_silent = match then.heartbeat_unix_millis {
+            Some(then) => now.heartbeat_unix_millis == Some(then),
+            None => now.heartbeat_unix_millis <= Some(newer.lineage[0].began_unix_millis),
+        };
         is_silent && now.index <= then.index && now.unix_millis <= then.unix_millis
     }
 

@@ -312,3 +312,45 @@ fn a_timeline_is_written_for_two_minutes_after_a_file_of_a_server() {
         assert!(!timeline.is_written(after(130)), "day {day}");
     }
 }
+
+#[test]
+fn a_backup_of_etcd_is_not_the_newest_state_of_a_cluster_that_outlives_it() {
+    let mut files = Files::default();
+    files.full(&[1], 10, 1, Reason::Schedule);
+    let terms = sternpost_proto::internal::History {
+        applied: vec![Default::default()],
+        ..Default::default()
+    };
+    files.0[0].1 = files.0[0].1.take().map(|it| it.with_history(Some(&terms)));
+    let of_etcd = Backup {
+        name: Name::full(20, 3 * DAY_SECS),
+        ..file(1, 0, 0)
+    };
+    files.1.complete.push(of_etcd);
+    for (last_heartbeat, revision) in [(2, 20), (4, 10)] {
+        let mut timeline = files.catalog().timelines.remove(0);
+        timeline.heartbeat = Some(crate::Heartbeat {
+            unix_millis: last_heartbeat * DAY_SECS * 1000,
+            recipients: None,
+        });
+        assert_eq!(timeline.newest_base().unwrap().name.revision, revision);
+    }
+}
+
+#[test]
+fn a_backup_that_was_encrypted_after_the_last_heartbeat_names_the_keys() {
+    const KEY: &str = "age16sfwx74axsc8ntcf9dx8ndwd8ugxdz6qdvhsxp8apl94k92su5jsm62779";
+    let [keys, none] = [KEY, "none"].map(|it| crate::Recipients::parse(&[it.to_owned()]).unwrap());
+    let mut files = Files::default();
+    files.full(&[1], 10, 2, Reason::Manual);
+    let mut timeline = files.catalog().timelines.remove(0);
+    timeline.fulls[0].backup.bytes = 1;
+    timeline.fulls[0].description.recipients = keys.clone();
+    for (day, expected) in [(1, keys), (2, none.clone())] {
+        let heartbeat = crate::Heartbeat {
+            unix_millis: day * DAY_SECS * 1000,
+            recipients: none.clone(),
+        };
+        assert_eq!(timeline.keys_since(heartbeat), expected);
+    }
+}

@@ -128,8 +128,10 @@ impl Timeline {
 
     /// During a rolling upgrade, or after a downgrade, an earlier version may have written last.
     pub(super) fn ends_in_format_1(&self) -> bool {
+        let ran_until = self.heartbeat_millis().filter(|_| self.has_left_etcd());
         self.names().max().is_none_or(|newest| {
-            let mut old = self.legacy.names();
+            let old = self.legacy.names();
+            let mut old = old.filter(|it| Some(it.unix_millis) > ran_until);
             old.any(|old| old.revision > newest.revision && old.unix_secs() >= newest.unix_secs())
         })
     }

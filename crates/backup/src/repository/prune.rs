@@ -32,7 +32,8 @@ impl Repository {
             .filter(|it| it.name.unix_secs() < before.timestamp());
         self.abort_all(interrupted).await?;
         if let Location::Directory(directory) = &self.location {
-            let deleted = partial::delete(directory.as_ref(), before.into());
+            let cluster = std::path::Path::new(directory).join(&timeline.cluster);
+            let deleted = partial::delete(&cluster, before.into());
             deleted.map_err(|error| anyhow!("{directory}: {error}"))?;
         }
         Ok(deleted)

@@ -20,6 +20,7 @@ impl Repository {
     ) -> anyhow::Result<Option<Recipients>> {
         // The catalog lacks a timeline that has only a heartbeat.
         if let Some(own) = lineage.first()
+            && catalog.get(own.timeline).is_none()
             && let Some(heartbeat) = self.heartbeat(cluster, own.timeline).await?
             && heartbeat.recipients.is_some()
         {
@@ -31,10 +32,10 @@ impl Repository {
         let mut related = Vec::from_iter(lineage.iter().filter_map(|it| catalog.get(it.timeline)));
         related.extend(others);
         for timeline in related {
-            if let Some(heartbeat) = &timeline.heartbeat
-                && heartbeat.recipients.is_some()
-            {
-                return Ok(heartbeat.recipients.clone());
+            // Unlike the catalog, this fails if the heartbeat is unreadable.
+            let heartbeat = self.heartbeat(&timeline.cluster, timeline.id).await?;
+            if let Some(recipients) = heartbeat.and_then(|it| timeline.keys_since(it)) {
+                return Ok(Some(recipients));
             }
             let Some(full) = self.deciding_backup(timeline).await? else {
                 continue;
@@ -47,7 +48,12 @@ impl Repository {
             }
             return Ok(full.description.recipients);
         }
-        Ok(None)
+        match &catalog.hidden_by {
+            Some(error) if lineage.len() > 1 => Err(anyhow!(
+                "can't read whether the backups from before the restore are encrypted: {error}; set {flag} to the public keys or to `none`"
+            )),
+            _ => Ok(None),
+        }
     }
 
     /// The newest full backup. A manual one counts only if no server has taken any.

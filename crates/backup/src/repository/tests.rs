@@ -345,3 +345,25 @@ async fn a_writer_without_keys_gets_those_of_its_cluster() {
         assert_eq!(recorded(CLUSTER).await.unwrap(), told);
     }
 }
+
+#[tokio::test]
+async fn a_restored_cluster_asks_for_keys_if_its_parent_is_hidden() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = open_in(&dir, None);
+    let name = Name::at(1, Default::default(), 1000);
+    let unknown = Description {
+        format: 99,
+        ..description(0)
+    };
+    backups.describe_upload(name, &unknown).await.unwrap();
+    let own = "00000000000000ab";
+    let catalog = Catalog::load_around(&backups, Some(own)).await.unwrap();
+    let lineage = [2, 1].map(|timeline| crate::lineage::Branch {
+        timeline,
+        ..Default::default()
+    });
+    let recorded = |lineage| backups.recorded_recipients(&catalog, own, lineage, "--flag");
+    assert_eq!(recorded(&lineage[..1]).await.unwrap(), None);
+    let refused = recorded(&lineage).await.unwrap_err().to_string();
+    assert!(refused.contains("before the restore"), "{refused}");
+}

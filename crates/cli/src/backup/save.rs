@@ -152,17 +152,20 @@ fn check_timeline(
     description: &Description,
     begun: DateTime<Utc>,
 ) -> anyhow::Result<()> {
-    let Some(own) = catalog.get(name.timeline) else {
+    let Some(own) = catalog.timeline_for(&description.cluster_id, name) else {
         return Ok(());
     };
-    let history = description.history().unwrap_or_default();
-    if own.is_written(Utc::now()) && own.belongs_to_rival_of(&history) {
+    let is_rival = match name.restore_point() {
+        Some(_) => own.belongs_to_rival_of(&description.history().unwrap_or_default()),
+        None => own.has_left_etcd(),
+    };
+    if own.is_written(Utc::now()) && is_rival {
         bail!(
             "another cluster with the same ID writes its backups to this location: set --url to another folder"
         );
     }
     let is_ahead = |it: Name| it.index > name.index && it.unix_millis < begun.timestamp_millis();
-    if own.names().any(is_ahead) {
+    if name.restore_point().is_some() && own.names().any(is_ahead) {
         eprintln!(
             "warning: the member lags or runs on an older copy of its data: an earlier backup has a later state, so this one won't be the default of a restore"
         );

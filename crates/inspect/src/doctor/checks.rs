@@ -71,7 +71,7 @@ checks! {
         "See the member's log for the error. `sternpost backup verify` checks the backups without a member.";
     BackupsNotRestorable: critical "backups-not-restorable",
         ("The cluster has a backup location, but a restore without options would not yield the newest state that was backed up. The first backup is not complete, files are missing, or a copy of the cluster writes to the same location."),
-        "`sternpost backup list` shows the timelines and gaps, and `sternpost backup verify` tries a restore. `sternpost backup save` takes a full backup now. Give each copy of the cluster its own location.";
+        "`sternpost backup list` shows the timelines and gaps, and `sternpost backup verify` tries a restore. `sternpost backup save` takes a full backup now. Give each copy of the cluster its own location. If the cluster of the other timeline is gone, delete that timeline with `sternpost backup prune --timeline ID --all`.";
     CertificateExpired: critical "certificate-expired",
         ("A certificate or a CA has expired."),
         REPLACE_FILES;

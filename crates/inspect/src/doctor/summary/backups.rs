@@ -108,6 +108,19 @@ impl BackupState {
     }
 }
 
+/// Counts the ranges that begin after all earlier ones have ended. Those of two formats may overlap.
+fn gaps(listed: &BackupsResponse) -> usize {
+    let ranges = || listed.ranges.iter();
+    let follows_gap = |first: &i64| {
+        let mut earlier = ranges().filter(|it| it.first_revision < *first);
+        earlier.clone().next().is_some() && earlier.all(|it| it.last_revision < *first)
+    };
+    ranges()
+        .map(|it| it.first_revision)
+        .filter(follows_gap)
+        .count()
+}
+
 impl Restorable {
     fn new(seen: &[Observation], listed: &BackupsResponse) -> Option<Self> {
         let ranges = listed.ranges.iter();
@@ -129,7 +142,7 @@ impl Restorable {
             revision: newest.last_revision,
             unix_millis: newest.last_unix_millis,
             cluster_revision: seen.iter().map(|it| it.report.revision).max().unwrap_or(0),
-            gaps: listed.ranges.len() - 1,
+            gaps: gaps(listed),
             problem,
             is_planned: listed.default_restore() != DefaultRestore::Unknown,
             encrypted: listed.encrypted_backups,

@@ -38,6 +38,7 @@ fn text(seen: &[Observation], nth: usize) -> String {
 
 fn listed(default_restore: DefaultRestore, ends: &[i64]) -> BackupsResponse {
     let ranges = ends.iter().map(|end| RestorableRange {
+        first_revision: *end,
         last_revision: *end,
         last_unix_millis: now_millis() - 3 * 3_600_000 - 60_000,
         ..RestorableRange::default()
