@@ -10,14 +10,23 @@ use sternpost_proto::{authpb, etcdserverpb as pb};
 pub struct State {
     pub revision: i64,
     pub compact_revision: i64,
-    /// HashKV, which covers the values and the history.
-    hash: u32,
+    hash: Hash,
     keys: Vec<(bytes::Bytes, i64)>,
     /// The ID, the granted TTL and the keys of each lease.
     pub leases: Vec<(i64, i64, Vec<bytes::Bytes>)>,
     pub users: Vec<(String, Vec<String>)>,
     pub roles: Vec<(String, Vec<authpb::Permission>)>,
     auth_revision: u64,
+}
+
+/// HashKV, which covers the values and the history. An unknown one equals any other.
+#[derive(Clone, Copy, Debug, Default)]
+struct Hash(Option<u32>);
+
+impl PartialEq for Hash {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.zip(other.0).is_none_or(|(one, other)| one == other)
+    }
 }
 
 /// A state, and when the cluster had it.
@@ -71,6 +80,7 @@ impl History {
         {
             let state = State {
                 revision: record.state.revision - 1,
+                hash: Hash(None),
                 ..last.state.clone()
             };
             self.records.push(Record {
@@ -110,7 +120,7 @@ impl State {
         let mut state = Self {
             revision: hash.hash_revision,
             compact_revision: hash.compact_revision,
-            hash: hash.hash,
+            hash: Hash(Some(hash.hash)),
             keys: keys
                 .into_iter()
                 .map(|kv| (kv.key, kv.mod_revision))
