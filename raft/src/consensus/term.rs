@@ -21,10 +21,12 @@ pub(super) async fn raise_if_restored(raft: &Raft, guard: &Guard) -> Option<()> 
     }
 }
 
-/// Raises the term of a running member, whose cluster then elects a leader again.
-pub(crate) async fn raise(raft: &Raft) -> Option<()> {
+/// Raises the term of a running member, whose cluster then elects a leader again. Returns the term of
+/// that election.
+pub(crate) async fn raise(raft: &Raft) -> Option<u64> {
     raise_to(raft, clock_term::now()).await?;
-    raft.trigger().elect(false).await.ok()
+    raft.trigger().elect(false).await.ok()?;
+    Some(vote(raft).await?.leader_id.term)
 }
 
 async fn raise_to(raft: &Raft, term: u64) -> Option<()> {

@@ -291,10 +291,11 @@ impl RaftNode {
         self.inner.lead.hand_over(accepts).await
     }
 
-    /// Continues in a term above all that clients have seen. That takes an election.
-    pub async fn raise_term(&self) {
+    /// Continues in a term above all that clients have seen. That takes an election, whose term is
+    /// returned. The node's status may still show the previous leadership.
+    pub async fn raise_term(&self) -> u64 {
         // It fails only while the node stops.
-        let _ = term::raise(&self.inner.raft).await;
+        term::raise(&self.inner.raft).await.unwrap_or(0)
     }
 
     /// The half-open range of entries in the log, in openraft's indexes.

@@ -70,10 +70,10 @@ fn store_options(config: &Config, dir: &DataDir) -> io::Result<StorageOptions> {
 }
 
 async fn apply_log_and_stop(node: &RaftNode) {
-    node.raise_term().await;
+    let term = node.raise_term().await;
     let is_applied = || {
         let applied = node.reads().view().applied();
-        applied.is_some_and(|it| it.term == node.term() && it.index + 1 == node.log_range().end)
+        applied.is_some_and(|it| it.term >= term && it.index + 1 == node.log_range().end)
     };
     while !(node.status().leadership.leads && is_applied()) {
         tokio::time::sleep(POLL_INTERVAL).await;
