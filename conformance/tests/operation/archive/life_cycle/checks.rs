@@ -116,9 +116,16 @@ impl World {
                 refused.contains("--timeline") && refused.contains(timeline),
                 "{refused}"
             );
+            self.check_drill_fails(&[]);
             restored = self.restore(&format!("--timeline {timeline}")).await;
         }
         assert_eq!(restored.as_ref(), Ok(self.state()));
+    }
+
+    /// The drill fails, as it must whenever a restore with these flags does.
+    pub fn check_drill_fails(&self, flags: &[&str]) {
+        let verify = ["backup", "verify", "--url", &self.url];
+        BackupTool::default().fails(&[&verify, flags, &["--identity", &self.identity]].concat());
     }
 
     /// A revision may be refused, but never comes from an abandoned branch.

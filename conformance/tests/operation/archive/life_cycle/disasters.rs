@@ -220,8 +220,9 @@ impl World {
             let _ = fs::remove_file(file);
         }
         if is_offline {
-            if let Ok(state) = self.restore(&format!("--timeline {timeline}")).await {
-                self.history().position(&state);
+            match self.restore(&format!("--timeline {timeline}")).await {
+                Ok(state) => drop(self.history().position(&state)),
+                Err(_) => self.check_drill_fails(&["--timeline", &timeline]),
             }
             self.start();
         }

@@ -33,15 +33,7 @@ impl World {
         poll("a restore asks", Duration::from_millis(300), || {
             BackupTool::default().run(&extract).errors.contains(SEVERAL)
         });
-        let verify = [
-            "backup",
-            "verify",
-            "--url",
-            &self.url,
-            "--identity",
-            &self.identity,
-        ];
-        BackupTool::default().fails(&verify);
+        self.check_drill_fails(&[]);
         self.check_location();
         let trial = self.unknown_timeline();
         let all = [
@@ -80,6 +72,7 @@ impl World {
         let run = |words: &[&'static str]| [&["backup"], words, &choice[..]].concat();
         let refused = tool.fails(&run(&["extract", "--prefix=none"]));
         assert!(refused.contains(SEVERAL), "{refused}");
+        self.check_drill_fails(&["--timeline", &timeline]);
         assert_eq!(tool.done(&run(&["prune", "--keep=1"])), "");
         tool.fails(&run(&["prune", "--all"]));
         let first = format!("{}/{}", self.url, names[0]);
