@@ -60,6 +60,33 @@ async fn a_reverted_majority_waits_for_the_member_with_the_newest_data() {
     assert_eq!(revert(2).await, "after new old");
 }
 
+/// The member is published before its startup check ends.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reverted_member_that_meets_a_leader_raises_the_revision() {
+    let mut cluster = three();
+    cluster.make_leader(SURVIVOR).await;
+    let copy = cluster.copy_data(0);
+    let mut seen = 0;
+    for _ in 0..3 {
+        seen = put(&cluster, 0, "new").await;
+    }
+    cluster.restore_data(&copy);
+    cluster.spawn(0);
+    cluster.wait_end(0);
+    cluster.kill_all();
+    (1..3).for_each(|nth| cluster.spawn(nth));
+    put(&cluster, 1, "after").await;
+    cluster.start(0);
+    wait_raised(&cluster, seen).await;
+}
+
+async fn wait_raised(cluster: &Cluster, seen: i64) {
+    wait::until_async("the revision is raised", START_LIMIT, || async {
+        (cluster.wait_equal().await.compacted > seen).then_some(())
+    })
+    .await;
+}
+
 /// Reverts the first members one by one, and restarts all. Returns the cluster's keys.
 async fn revert(count: usize) -> String {
     let mut cluster = three();
@@ -91,10 +118,7 @@ async fn revert(count: usize) -> String {
     cluster.spawn(SURVIVOR);
     put(&cluster, 0, "after").await;
     (0..SURVIVOR).for_each(|nth| wait_logged(&cluster, nth, "was rolled back, and continues"));
-    wait::until_async("the revision is raised", START_LIMIT, || async {
-        (cluster.wait_equal().await.compacted > seen).then_some(())
-    })
-    .await;
+    wait_raised(&cluster, seen).await;
     keys(&cluster, 0).await
 }
 

@@ -146,6 +146,7 @@ impl StartupCheck {
             self.peers.guard.stop(refusal);
             return None;
         }
+        self.peers.guard.record_rollback()?;
         self.adopt(voters).await?;
         self.permit.grant();
         let longest = voters.iter().filter_map(|voter| voter.first?.end).max();

@@ -36,14 +36,14 @@ pub use self::{
 
 use crate::{
     status::FaultReporter,
-    types::{Acknowledged, Identity},
+    types::{Acknowledged, Identity, OpenError},
     wal::LogStore,
 };
 use parking_lot::Mutex;
 use std::{sync::Arc, time::UNIX_EPOCH};
 use sternpost_proto::internal::History;
 use sternpost_storage::ReadHandle;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The parts of the node that the guard uses.
 pub(crate) struct GuardParts {
@@ -67,6 +67,8 @@ pub struct Guard {
     pub(crate) foreign_leader: watch::Sender<u64>,
     /// Tells this process from others that have copies of its data.
     pub(crate) started_unix_nanos: u64,
+    /// Notified once the marker of a rollback is set.
+    pub rolled_back: Notify,
     /// The refusals of other histories that were logged.
     reported: Mutex<Vec<Refusal>>,
 }
@@ -87,6 +89,7 @@ impl Guard {
             acknowledged: Arc::default(),
             foreign_leader: watch::Sender::new(0),
             started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64),
+            rolled_back: Notify::new(),
             reported: Mutex::default(),
         }
     }
@@ -134,12 +137,21 @@ impl Guard {
         self.stop(self.parts.place.mark_stale(own, acknowledged))
     }
 
+    /// Records that this member goes on although it was rolled back. That must precede its first new
+    /// entry, after which a restart would find the data up to date.
+    pub(crate) fn record_rollback(&self) -> Option<()> {
+        let marked = self.parts.place.mark_rollback();
+        self.rolled_back.notify_one();
+        let failed = |error: OpenError| self.parts.faults.raise(&error.to_string());
+        marked.map_err(failed).ok()
+    }
+
     /// Removes the mark of an earlier run, because this member has all entries that still exist.
     pub(crate) fn lift_earlier_refusal(&self) {
         if !self.permit.take_earlier_refusal() {
             return;
         }
-        match self.parts.place.accept_rollback() {
+        match self.parts.place.accept() {
             Ok(()) => tracing::warn!(
                 "startup check: this member was rolled back, and continues with the newest data that any voter has"
             ),

@@ -57,14 +57,14 @@ impl DataLocation {
         self.accept().map(|()| None)
     }
 
-    /// Replaces the note by the marker that makes the revision jump. The member can't tell which writes
-    /// are lost: the voters that remember its acknowledgements may lack later ones.
-    pub(super) fn accept_rollback(&self) -> Result<(), OpenError> {
-        if !Marker::RolledBack.path(&self.parent).exists() {
-            let marked = Marker::RolledBack.write(&self.parent, "0\n");
-            marked.map_err(|error| self.failed(error))?;
+    /// Sets the marker that makes the revision jump. The member can't tell which writes are lost: the
+    /// voters that remember its acknowledgements may lack later ones.
+    pub(super) fn mark_rollback(&self) -> Result<(), OpenError> {
+        if Marker::RolledBack.path(&self.parent).exists() {
+            return Ok(());
         }
-        self.accept()
+        let marked = Marker::RolledBack.write(&self.parent, "0\n");
+        marked.map_err(|error| self.failed(error))
     }
 
     /// Removes the note, if there is one: the data is valid, or an operator has accepted it.

@@ -9,7 +9,7 @@ use sternpost_storage::{
     feature_level::JUMPS,
     layout::{self, Marker},
 };
-use tokio::time::sleep;
+use tokio::{sync::Notify, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 /// The pause between two attempts.
@@ -59,8 +59,12 @@ impl<'a> Rollback<'a> {
 
 impl Drop for Rollback<'_> {
     fn drop(&mut self) {
-        self.0.rolled_back.notify_one();
+        rolled_back(self.0).notify_one();
     }
+}
+
+fn rolled_back(member: &Member) -> &Notify {
+    &member.node.endpoint().guard().rolled_back
 }
 
 /// Follows the rollbacks that this member has recorded, until the server stops.
@@ -70,7 +74,7 @@ pub async fn run(proposer: Arc<Proposer>, published: CancellationToken) {
         if let Err(error) = jump_if_rolled_back(&proposer).await {
             tracing::error!(%error, "can't read or remove member/rolled-back; the next start tries again");
         }
-        proposer.member.rolled_back.notified().await;
+        rolled_back(&proposer.member).notified().await;
     }
 }
 

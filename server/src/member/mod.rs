@@ -71,8 +71,6 @@ pub struct Member {
     pub role: Arc<MemberRole>,
     /// Whether clients are sent to other members.
     pub shedding: Shedding,
-    /// Notified once the marker of a rollback is set.
-    pub rolled_back: tokio::sync::Notify,
     /// Whether the other voters can serve.
     pub peers: PeerTable,
     /// The tokens of authenticated users.
@@ -117,7 +115,6 @@ impl Member {
             memory_limit: config.memory().limit.into(),
             role: member_role,
             shedding: Shedding::default(),
-            rolled_back: tokio::sync::Notify::new(),
             peers: PeerTable::default(),
             tokens,
             leadership: LeadershipView::new(identity.member_id, node.leadership()),
