@@ -24,11 +24,6 @@ async fn a_member_that_cannot_flush_returns_errors_and_raises_no_alarm() {
     for _ in 0..4 {
         revision = put_random(&mut client, 0).await;
     }
-    let request = pb::CompactionRequest {
-        revision,
-        physical: false,
-    };
-    client.kv.compact(request).await.expect("it is answered");
 
     // Another program takes the reserve too.
     cluster.pause(0);
@@ -36,6 +31,12 @@ async fn a_member_that_cannot_flush_returns_errors_and_raises_no_alarm() {
     std::fs::write(reserve, "").expect("the reserve can be emptied");
     space.fill();
     cluster.resume(0);
+    // The puts may have been flushed in time, but this entry can't be.
+    let request = pb::CompactionRequest {
+        revision,
+        physical: false,
+    };
+    client.kv.compact(request).await.expect("it is answered");
     let has_failed = || {
         let log = cluster.member(0).log_text();
         log.contains("trying to flush again").then_some(())
