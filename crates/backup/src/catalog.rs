@@ -10,6 +10,8 @@ use crate::{
 use anyhow::anyhow;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
+const MAY_BE_TRIAL: &str = "\n  not known to run at its original's addresses, so it may be a trial until it has run for a day";
+
 /// All files of a location or of one cluster, by timeline.
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -254,7 +256,18 @@ impl Catalog {
             [only] => Ok(only),
             [] => Err(scope.not_found()),
             _ => {
-                let list: String = candidates.iter().map(|it| format!("\n{it}")).collect();
+                let describe = |it: &&Timeline| {
+                    let mut parents = it
+                        .lineage
+                        .iter()
+                        .skip(1)
+                        .filter_map(|it| self.get(it.timeline));
+                    let is_trial = parents.next().is_some_and(|parent| {
+                        parent.has_ended_before(it) && it.may_be_trial_of(parent)
+                    });
+                    format!("\n{it}{}", if is_trial { MAY_BE_TRIAL } else { "" })
+                };
+                let list: String = candidates.iter().map(describe).collect();
                 Err(anyhow!(
                     "the location has several histories: choose one with --timeline{list}"
                 ))

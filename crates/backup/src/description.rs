@@ -47,6 +47,9 @@ pub struct Description {
     /// they are still known when all data is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_hosts: Vec<String>,
+    /// The peer URLs of the cluster's members. Earlier versions don't record them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peer_urls: Vec<String>,
     /// The terms up to the backup's state: an `internal::History` message in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<String>,

@@ -90,7 +90,7 @@ impl RestorePlan {
             ..
         } = search;
         let goal = goal.ok_or_else(|| anyhow!("{moment} is not archived, or lies in or behind a gap: choose a restorable state\n{timeline}"))?;
-        let replaces = |it: &&Timeline| chosen.is_replaced_by(it);
+        let replaces = |it: &&Timeline| chosen.has_ended_before(it);
         if let Some(newer) = catalog
             .timelines
             .iter()

@@ -6,6 +6,12 @@ use crate::{
 };
 use std::fmt;
 
+/// For this long, a cluster that was restored at other addresses may be a trial.
+const TRIAL_MILLIS: i64 = 24 * 3600 * 1000;
+
+/// Hosts that mean another machine on each machine.
+const LOCAL: [&str; 3] = ["://localhost:", "://127.0.0.1:", "://[::1]:"];
+
 /// A full backup with its metadata.
 #[derive(Clone, Debug)]
 pub struct Full {
@@ -108,8 +114,41 @@ impl Timeline {
         }
     }
 
-    /// Whether `newer` has superseded this timeline, and this one hasn't gone on since.
+    /// Whether `newer` has taken this timeline's place.
     pub(crate) fn is_replaced_by(&self, newer: &Self) -> bool {
+        self.has_ended_before(newer) && !newer.may_be_trial_of(self)
+    }
+
+    /// A cluster that is down, or writes no heartbeat, is silent during a trial too. So its silence
+    /// isn't enough: the other cluster must run where its clients are, or outlast any trial.
+    pub(crate) fn may_be_trial_of(&self, older: &Self) -> bool {
+        let is_place =
+            |url: &&String| url.starts_with("http") && !LOCAL.iter().any(|host| url.contains(host));
+        let mut places = self.peer_urls().filter(is_place);
+        let is_in_its_place = self.cluster == older.cluster
+            || places.any(|url| older.peer_urls().any(|it| it == url))
+            || self
+                .join_hosts()
+                .any(|host| older.join_hosts().any(|it| it == host));
+        let since = self.lineage[0].began_unix_millis.max(older.last_millis());
+        let is_young = self.last_millis().saturating_sub(since) < TRIAL_MILLIS;
+        // Earlier versions record no URLs.
+        self.peer_urls().next().is_some() && !is_in_its_place && is_young
+    }
+
+    /// The last sign of life.
+    fn last_millis(&self) -> i64 {
+        self.end()
+            .unix_millis
+            .max(self.heartbeat_millis().unwrap_or(0))
+    }
+
+    fn peer_urls(&self) -> impl Iterator<Item = &String> {
+        self.fulls.iter().flat_map(|it| &it.description.peer_urls)
+    }
+
+    /// Whether `newer` has superseded this timeline, and this one hasn't gone on since.
+    pub(crate) fn has_ended_before(&self, newer: &Self) -> bool {
         let mut ends = newer.supersedes.iter().flatten();
         let Some(then) = ends.find(|it| it.timeline == self.id) else {
             return false;

@@ -120,6 +120,8 @@ async fn take(
     };
     let completed = session.ended.run_until_cancelled(async {
         let history = view.term_history();
+        let members = view.members().iter();
+        let peer_urls = members.flat_map(|(_, it)| it.peer_urls.clone()).collect();
         let hash = reader.hash_view(view, 0).await;
         let hash = hash.map_err(|error| anyhow!("{}", error.text()))?;
         let hash = HashKv {
@@ -131,6 +133,7 @@ async fn take(
             sha256,
             reason,
             join_hosts: member.config.join_hosts(),
+            peer_urls,
             ..Description::new(hash, bytes, member.identity.cluster_id, taken_at)
                 .with_history(Some(&history))
         };

@@ -296,6 +296,45 @@ fn a_heartbeat_after_a_restore_keeps_the_idle_original_current() {
 }
 
 #[test]
+fn a_restore_replaces_a_silent_cluster_only_in_its_place_or_after_a_day() {
+    let (here, there, local) = ("http://a:1", "http://b:1", "http://localhost:2380");
+    let cases: [(&[&str], &[&str], i64, &[u64]); 7] = [
+        (&[there, here], &[here], 3, &[3]),
+        (&[here], &[there], 3, &[1, 3]),
+        (&[here], &[there], 4, &[3]),
+        (&[local], &[local], 3, &[1, 3]),
+        (&[], &[there], 3, &[1, 3]),
+        (&[], &[there], 4, &[3]),
+        (&[], &[], 3, &[3]),
+    ];
+    for (original, restored, last_day, expected) in cases {
+        let mut files = Files::default();
+        files.full(&[1], 10, 1, Reason::Schedule);
+        files.full(&[3, 1], 11, last_day, Reason::Schedule);
+        files.0[1].0.cluster = format!("{:016x}", 2);
+        for ((_, description), urls) in files.0.iter_mut().zip([original, restored]) {
+            description.as_mut().unwrap().peer_urls = urls.iter().map(|&it| it.into()).collect();
+        }
+        let (catalog, all) = (files.catalog(), Scope::default());
+        let current = Vec::from_iter(catalog.current(&all).iter().map(|it| it.id));
+        assert_eq!(current, expected, "{original:?} {restored:?}");
+        if let Err(asked) = catalog.choose(&all, RestoreGoal::Latest) {
+            assert!(asked.to_string().ends_with(MAY_BE_TRIAL), "{asked}");
+        }
+    }
+}
+
+#[test]
+fn the_day_of_an_old_trial_begins_when_the_original_ends() {
+    let mut files = Files::default();
+    files.full(&[1], 10, 9, Reason::Schedule);
+    files.full(&[3, 1], 11, 9, Reason::Schedule);
+    files.0[1].0.cluster = format!("{:016x}", 2);
+    files.0[1].1.as_mut().unwrap().peer_urls = vec!["http://trial:1".to_owned()];
+    assert_eq!(files.catalog().current(&Scope::default()).len(), 2);
+}
+
+#[test]
 fn a_timeline_is_written_for_two_minutes_after_a_file_of_a_server() {
     let mut files = Files::default();
     files.full(&[1], 10, 1, Reason::Schedule);

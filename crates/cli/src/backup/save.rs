@@ -139,7 +139,10 @@ fn receive(source: &SourceOptions, path: &Path) -> anyhow::Result<(Name, Descrip
         origin.point,
         taken_at.timestamp_millis(),
     );
-    let description = description.in_timeline(lineage, Vec::new());
+    let description = Description {
+        peer_urls: sternpost_datadir::takeover::peer_urls(&file)?,
+        ..description.in_timeline(lineage, Vec::new())
+    };
     Ok((name, description.with_history(origin.history.as_ref())))
 }
 

@@ -91,6 +91,12 @@ fn conf_change(entry: &Entry) -> Option<ConfChange> {
     is_change.then(|| ConfChange::decode(&entry.data[..]).ok())?
 }
 
+/// The peer URLs of all members in a snapshot.
+pub fn peer_urls(file: &File) -> anyhow::Result<Vec<String>> {
+    let members = Members::of_database(file)?.known.into_values();
+    Ok(members.flat_map(|it| it.peer_urls).collect())
+}
+
 impl Members {
     /// The list from the database of etcd 3.6 or newer.
     pub fn of_database(file: &File) -> anyhow::Result<Self> {

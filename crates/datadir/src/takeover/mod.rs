@@ -61,6 +61,7 @@ use sternpost_raft::LogBuilder;
 use sternpost_storage::{Importer, LogMark, StorageOptions, TakeoverTerms};
 
 pub use divergence::{Divergence, ReplacedLog, WrittenEntries, find_divergence};
+pub use members::peer_urls;
 pub use mode::{ModeFile, StoredMode};
 pub use note::TakeoverNote;
 pub use placeholder::etcd_database;

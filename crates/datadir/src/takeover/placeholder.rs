@@ -5,8 +5,8 @@
 //! etcd and etcdutl refuse the text, whereas they would turn a missing or empty file into an empty
 //! database. etcd's own database stays next to it under another name, for `unlock-etcd`.
 //!
-//! A socket would make a backup script's `cp` fail. But earlier versions don't start next to one,
-//! and `tar` drops it, after which etcd starts on the copy and deletes the member's log.
+//! A socket would make a backup script's `cp` fail. But `kubeadm upgrade` reads every file of the
+//! directory, and stops at one that it can't open.
 
 use super::{
     database::Database,

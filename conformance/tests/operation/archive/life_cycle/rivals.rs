@@ -16,9 +16,13 @@ const SEVERAL: &str = "several histories";
 const AGE_HEADER: &[u8] = b"age-encryption.org/";
 
 impl World {
-    /// Runs a restored copy with the same location and without keys, while the cluster is idle.
+    /// Runs a restored copy with the same location and without keys, while the cluster is idle or down.
     pub async fn trial_restore(&mut self) {
         self.settle().await;
+        let is_down = self.random.random();
+        if is_down {
+            self.cluster.kill_all();
+        }
         let mut trial = plan(1, &self.variables_without_keys()).prepare();
         let (own, flags) = (&self.history().timeline, trial.member(0).restore_flags());
         let flags = format!("--timeline {own} {}", flags.join(" "));
@@ -36,16 +40,22 @@ impl World {
         self.check_drill_fails(&[]);
         self.check_location();
         let trial = self.unknown_timeline();
-        let all = [
+        BackupTool::hours_later(self.dir.path()).done(&self.prune_all(&trial));
+        if is_down {
+            self.start();
+        }
+    }
+
+    fn prune_all<'a>(&'a self, timeline: &'a str) -> [&'a str; 7] {
+        [
             "backup",
             "prune",
             "--url",
             &self.url,
             "--timeline",
-            &trial,
+            timeline,
             "--all",
-        ];
-        BackupTool::hours_later(self.dir.path()).done(&all);
+        ]
     }
 
     /// Saves two histories in one timeline: those of two clusters that etcd founded, or those before
@@ -105,16 +115,7 @@ impl World {
     /// Runs any form of `backup prune`.
     pub fn prune(&mut self) {
         let own = self.history().timeline.clone();
-        let all = [
-            "backup",
-            "prune",
-            "--url",
-            &self.url,
-            "--timeline",
-            &own,
-            "--all",
-        ];
-        let refused = BackupTool::default().fails(&all);
+        let refused = BackupTool::default().fails(&self.prune_all(&own));
         assert!(refused.contains("still writes"), "{refused}");
         let forms: [&[&str]; 4] = [
             &["prune", "--keep=1"],
