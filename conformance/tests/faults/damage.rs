@@ -86,6 +86,18 @@ async fn a_flipped_bit_is_never_served() {
 }
 
 /// Runs the offline command `check` on a copy of the data directory.
+/// RocksDB would never return from reading this record.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manifest_record_of_a_recycled_type_is_refused() {
+    let dataset = Dataset::create().await;
+    let file = manifest(&dataset);
+    let mut bytes = dataset.bytes(&file);
+    let second = 7 + usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
+    bytes[second + 6] ^= 4;
+    let verdict = with(&dataset, "a record's type", &[(file, Some(bytes))]).await;
+    assert_refused(&verdict, &["MANIFEST", "type of a record"]);
+}
+
 fn check(copy: &DataDirCopy) -> ToolOutput {
     tool(Kind::Sternpost, &["check", &name(&copy.data_dir())])
 }

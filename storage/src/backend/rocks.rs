@@ -12,6 +12,7 @@ mod file_keys;
 mod files;
 mod incomplete_blobs;
 mod ingestion;
+mod manifest;
 mod reclaim;
 mod recovery;
 mod scan;
@@ -121,6 +122,7 @@ impl Rocks {
         options: &StorageOptions,
         open: impl FnOnce(&Options, Vec<ColumnFamilyDescriptor>) -> Result<DB, rocksdb::Error>,
     ) -> Result<Self, Fault> {
+        manifest::check(&options.path)?;
         let caches = Caches::new(options);
         let disk_rate = DiskRate::new(options.pace.clone());
         let mut db_options = rocks_options::database(options, &disk_rate);
