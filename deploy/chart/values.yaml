@@ -44,7 +44,7 @@ auth:
   rbac:
     # Enable authentication with the user root. An existing user keeps its password.
     create: true
-    # Random if empty. With Argo CD or `helm template`, set this or existingSecret.
+    # Random if empty. Argo CD and `helm template` need this or existingSecret.
     # Quote a number, or Helm turns 12345678 into 1.2345678e+07.
     rootPassword: ""
     existingSecret: ""

@@ -36,8 +36,10 @@ impl Manifests {
 
     /// Like [`Self::render`], for any release and chart.
     pub fn render_release(release: &str, chart: &str, arguments: &[&str]) -> Result<Self, String> {
+        let password = binaries::root().join("conformance/tests/chart/password.yaml");
+        let password = &format!("--values={}", password.display());
         let words = [
-            &["template", release, chart, "--namespace=default"],
+            &["template", release, chart, "--namespace=default", password],
             arguments,
         ]
         .concat();

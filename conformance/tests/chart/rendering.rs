@@ -113,7 +113,8 @@ fn empty_keys_have_their_defaults() {
     let Some(_) = helm() else { return };
     let text = fs::read_to_string(chart_dir() + "/values.yaml").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
-    let render = |values: Value| {
+    let render = |mut values: Value| {
+        values["auth"]["rbac"]["rootPassword"] = json!("secret");
         fs::write(&file, values.to_string()).unwrap();
         let mut all = Manifests::render(&["-f", file.path().to_str().unwrap()])
             .unwrap()
@@ -142,14 +143,21 @@ fn switches_that_an_older_release_lacks_stay_on() {
 }
 
 #[test]
-fn certificates_that_nothing_checks_are_no_authentication() {
-    let Some(helm) = helm() else { return };
+fn certificates_that_nothing_checks_are_refused() {
+    let Some(_) = helm() else { return };
+    for side in ["client", "peer"] {
+        for tls in [
+            "secureTransport=false",
+            "secureTransport=true,auth.SIDE.useAutoTLS=true",
+        ] {
+            let values = format!("--set=auth.SIDE.enableAuthentication=true,auth.SIDE.{tls}");
+            let refused = Manifests::render(&[&values.replace("SIDE", side)]).expect_err(tls);
+            assert!(refused.contains("with secureTransport"), "{refused}");
+        }
+    }
     let asked = "--set=auth.rbac.create=false,auth.client.enableAuthentication=true";
     let required = "--set=auth.rbac.allowNoneAuthentication=false";
-    let refused = Manifests::render(&[asked, required]).expect_err("anyone could connect");
-    assert!(refused.contains("with secureTransport"), "{refused}");
-    let text = snapshots::run(&helm, &["template", "my", &chart_dir(), asked]).answer;
-    assert!(text.contains("# Ignored values: auth.client.enableAuthentication"));
+    Manifests::render(&["--set=auth.rbac.create=false", required]).expect_err("anyone can connect");
     let tls = "--set=auth.client.secureTransport=true,auth.client.existingSecret=tls";
     assert!(rendered(&[asked, required, tls]).contains("ETCD_CLIENT_CERT_AUTH"));
 }
@@ -178,18 +186,28 @@ fn a_parent_chart_finds_the_secret_and_keeps_its_helpers() {
         "Chart.yaml",
         &(chart("parent") + "dependencies: [{name: sternpost, alias: meta, version: '>=0.0.0-0'}]"),
     );
-    write(
-        "values.yaml",
-        "meta: {prefix: /apisix, service: {port: 2379}}",
-    );
+    let values = |more: &str| {
+        let own = "prefix: /apisix, service: {port: 2379}";
+        write("values.yaml", &format!("meta: {{{own}, {more}}}"));
+    };
     write(
         "templates/uses.yaml",
         r#"uses: {{ include "common.names.fullname" .Subcharts.meta }} {{ include "etcd.secretName" .Subcharts.meta }}"#,
     );
     write("charts/other/Chart.yaml", &chart("other"));
     std::os::unix::fs::symlink(chart_dir(), dir.path().join("charts/sternpost")).unwrap();
+    let render = || snapshots::run(&helm, &["template", "my", dir.path().to_str().unwrap()]);
+    // The chart can't look up the volumes or the password.
+    for (more, advice) in [
+        ("", "nameOverride=meta"),
+        ("nameOverride: etcd", "existingSecret"),
+    ] {
+        values(more);
+        assert!(render().errors.contains(advice), "{}", render().errors);
+    }
+    values("nameOverride: etcd, auth: {rbac: {rootPassword: secret}}");
     let assert_renders = |text: &str| {
-        let output = snapshots::run(&helm, &["template", "my", dir.path().to_str().unwrap()]);
+        let output = render();
         assert!(output.answer.contains(text), "{text}: {}", output.errors);
     };
     assert_renders("uses: my-etcd my-etcd");

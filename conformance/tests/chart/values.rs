@@ -178,11 +178,12 @@ fn a_member_that_etcd_has_removed_joins_again() {
 }
 
 #[test]
-fn a_password_that_was_rendered_again_is_reported_and_can_be_reset() {
+fn another_password_in_the_secret_is_reported_and_can_be_reset() {
     StatefulSet::run(|set| {
         let values = "replicaCount=1,auth.rbac.create=true";
         set.install(values);
         set.roll_out();
+        let values = &format!("{values},auth.rbac.rootPassword=another");
         set.install(values);
         set.kill(0);
         set.until("the pod warns", |set| {

@@ -56,36 +56,14 @@ fn the_api_server_accepts_the_chart() {
     for values in VALUES {
         let rendered = file(
             "rendered",
-            run(&helm, &format!("template my {chart} --set={values}")),
+            run(
+                &helm,
+                &format!("template my {chart} --set=auth.rbac.rootPassword=secret,{values}"),
+            ),
         );
         run(
             &kubectl,
             &format!("apply --server-side --dry-run=server --warnings-as-errors -f {rendered}"),
         );
-    }
-
-    upgrades_with_ignored_values(&helm, dir.path(), &variables);
-}
-
-/// A value that an earlier chart ignored doesn't stop an upgrade, but can't be added later.
-fn upgrades_with_ignored_values(helm: &Path, dir: &Path, variables: &[(&str, String)]) {
-    let (old, new) = (
-        super::chart_upgrade::previous_chart(dir, Some("56154e20")),
-        chart_dir(),
-    );
-    for (chart, is_set, code, text) in [
-        (&old, true, 0, "deployed"),
-        (&new, true, 0, "WARNING: a value has no effect"),
-        (&new, false, 0, "deployed"),
-        (&new, true, 1, "no shell"),
-    ] {
-        let value = format!("--set=diagnosticMode.enabled={is_set}");
-        let output = snapshots::run_with(
-            helm,
-            &["upgrade", "--install", "old", chart, &value],
-            variables,
-        );
-        let printed = format!("{}{}", output.answer, output.errors);
-        assert!(output.code == code && printed.contains(text), "{printed}");
     }
 }

@@ -10,9 +10,6 @@ this first. Templates can't read values.yaml, so defaults.yaml links to it.
 {{- range $key, $value := include "sternpost.selector" . | fromYaml -}}
   {{- if ne (toString (dig $key $value $.Values.commonLabels)) $value }} commonLabels.{{ $key }}{{ end -}}
 {{- end -}}
-{{- range $side, $tls := pick .Values.auth "client" "peer" -}}
-  {{- if and $tls.enableAuthentication (or $tls.useAutoTLS (not $tls.secureTransport)) }} auth.{{ $side }}.enableAuthentication{{ end -}}
-{{- end -}}
 {{- end -}}
 
 {{/*
@@ -85,35 +82,34 @@ refer to the release. Other braces stay, as they did in version 0.1.0.
 {{- else if and (hasKey .Values.auth.rbac "enabled") (ne .Values.auth.rbac.enabled .Values.auth.rbac.create) -}}
 {{- fail "auth.rbac.enabled is now auth.rbac.create" -}}
 {{- end -}}
-{{- with include "sternpost.unsupported" . -}}
-  {{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace (include "sternpost.name" $) -}}
-  {{- $isOurs := contains "ETCD_STERNPOST_JOIN" (toJson $installed.spec) -}}
-  {{- if or (not $isOurs) (dig "metadata" "annotations" "sternpost/values-checked" "" $installed) -}}
-    {{- fail . -}}
+{{- range $side, $tls := pick .Values.auth "client" "peer" -}}
+  {{- if and $tls.enableAuthentication (or $tls.useAutoTLS (not $tls.secureTransport)) -}}
+    {{- fail (printf "auth.%s.enableAuthentication checks no certificate with these values: use it with secureTransport and without useAutoTLS, or remove it" $side) -}}
   {{- end -}}
+{{- end -}}
+{{- $rbac := .Values.auth.rbac -}}
+{{- if and (eq (toString $rbac.allowNoneAuthentication) "false") (not $rbac.create) (not (include "sternpost.tls" (list . "client") | fromYaml).ca) -}}
+{{- fail "auth.rbac.allowNoneAuthentication=false needs auth.rbac.create, or auth.client.enableAuthentication with secureTransport and without useAutoTLS" -}}
+{{- else if ne (default .Release.Namespace .Values.namespaceOverride) .Release.Namespace -}}
+{{- fail "namespaceOverride is not supported: remove it, and use --namespace with the namespace of the volumes" -}}
+{{- else if and .Values.service.port (ne (int .Values.service.port) (int .Values.service.ports.client)) -}}
+{{- fail "service.port is now service.ports.client" -}}
+{{- else if eq (toString .Values.networkPolicy.allowExternalEgress) "false" | and .Values.networkPolicy.enabled -}}
+{{- fail "networkPolicy.allowExternalEgress=false is not supported: put a policy in extraDeploy that allows DNS, the members, the API server and the backup store" -}}
+{{- else if or .Values.lifecycleHooks (.Values.diagnosticMode).enabled -}}
+{{- fail "lifecycleHooks and diagnosticMode are not supported, because the image has no shell: use sidecars or `kubectl debug`" -}}
+{{- else if contains "/opt/bitnami/scripts/" (toJson (pick .Values "customStartupProbe" "customLivenessProbe" "customReadinessProbe")) -}}
+{{- fail "a custom probe runs a script that only Bitnami's image has: remove it, or use httpGet with /livez or /readyz" -}}
+{{- else if regexMatch `"name":"ETCD_ROOT_PASSWORD(_FILE)?"` (toJson .Values.extraEnvVars) -}}
+{{- fail "ETCD_ROOT_PASSWORD in extraEnvVars sets no password: use auth.rbac.create with auth.rbac.rootPassword or auth.rbac.existingSecret" -}}
+{{- else if and $rbac.create (not (or $rbac.rootPassword $rbac.existingSecret (include "sternpost.seesCluster" .))) -}}
+{{- fail "without access to the cluster, each rendering would replace root's password: set auth.rbac.existingSecret or auth.rbac.rootPassword" -}}
 {{- end -}}
 {{- end -}}
 
-{{/*
-Describes an unsupported value that version 0.1.0 of this chart ignored. A release of that version
-upgrades with a warning. Once it has no such value, an annotation ends the exception.
-*/}}
-{{- define "sternpost.unsupported" -}}
-{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not .Values.auth.rbac.create) (not (include "sternpost.tls" (list . "client") | fromYaml).ca) -}}
-auth.rbac.allowNoneAuthentication=false needs auth.rbac.create, or auth.client.enableAuthentication with secureTransport and without useAutoTLS
-{{- else if ne (default .Release.Namespace .Values.namespaceOverride) .Release.Namespace -}}
-namespaceOverride is not supported: remove it, and use --namespace with the namespace of the volumes
-{{- else if and .Values.service.port (ne (int .Values.service.port) (int .Values.service.ports.client)) -}}
-service.port is now service.ports.client
-{{- else if eq (toString .Values.networkPolicy.allowExternalEgress) "false" | and .Values.networkPolicy.enabled -}}
-networkPolicy.allowExternalEgress=false is not supported: put a policy in extraDeploy that allows DNS, the members, the API server and the backup store
-{{- else if or .Values.lifecycleHooks (.Values.diagnosticMode).enabled -}}
-lifecycleHooks and diagnosticMode are not supported, because the image has no shell: use sidecars or `kubectl debug`
-{{- else if contains "/opt/bitnami/scripts/" (toJson (pick .Values "customStartupProbe" "customLivenessProbe" "customReadinessProbe")) -}}
-a custom probe runs a script that only Bitnami's image has: remove it, or use httpGet with /livez or /readyz
-{{- else if regexMatch `"name":"ETCD_ROOT_PASSWORD(_FILE)?"` (toJson .Values.extraEnvVars) -}}
-ETCD_ROOT_PASSWORD in extraEnvVars sets no password: use auth.rbac.create with auth.rbac.rootPassword or auth.rbac.existingSecret
-{{- end -}}
+{{/* Empty under Argo CD and `helm template`. Helm itself needs the right to list secrets. */}}
+{{- define "sternpost.seesCluster" -}}
+{{- if lookup "v1" "Secret" .Release.Namespace "" }}true{{ end -}}
 {{- end -}}
 
 {{/* Bitnami's chart is named after its alias. A move from it must not start on new, empty volumes. */}}
@@ -124,7 +120,9 @@ ETCD_ROOT_PASSWORD in extraEnvVars sets no password: use auth.rbac.create with a
 {{- $name := include "sternpost.name" . -}}
 {{- if and (ne $name $aliased) (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) -}}
 {{- $claim := printf "data-%s-0" $aliased -}}
-{{- if or (lookup "apps/v1" "StatefulSet" .Release.Namespace $aliased) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) -}}
+{{- if not (include "sternpost.seesCluster" .) -}}
+{{- fail (printf "without access to the cluster, the chart can't find the volumes: set nameOverride=%s for those of Bitnami's chart (%s), or nameOverride=etcd for those of this chart (%s)" .Chart.Name $aliased $name) -}}
+{{- else if or (lookup "apps/v1" "StatefulSet" .Release.Namespace $aliased) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) -}}
 {{- fail (printf "%s has data: set nameOverride=%s to use its volumes, or nameOverride=etcd to leave them" $aliased .Chart.Name) -}}
 {{- end -}}
 {{- end -}}

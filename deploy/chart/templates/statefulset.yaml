@@ -4,8 +4,7 @@
 {{- include "sternpost.check" . }}
 apiVersion: apps/v1
 kind: StatefulSet
-{{- $checked := ternary (dict "sternpost/values-checked" "true") dict (empty (include "sternpost.unsupported" .)) }}
-{{ include "sternpost.metadata" (list . "" dict $checked) }}
+{{ include "sternpost.metadata" (list . "" dict) }}
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "sternpost.name" . }}-headless

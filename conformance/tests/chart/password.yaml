@@ -1,0 +1,4 @@
+# `helm template` refuses to draw a password.
+auth:
+  rbac:
+    rootPassword: chart-Passw0rd
