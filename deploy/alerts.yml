@@ -362,7 +362,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The prefix {{ $labels.prefix }} uses {{ $value }}% of its quota ({{ $labels.kind }}).
+          summary: A prefix {{ with $labels.prefix }}({{ . }}) {{ end }}uses {{ $value }}% of its quota ({{ $labels.kind }}).
           description: At 100%, writes that grow the prefix fail, unless the rule only warns.
           runbook_url: docs/operating/runbook.md#prefixquotanearlyused
       - alert: FilesNearlyUsedUp

@@ -25,7 +25,7 @@ are exported only if their feature is in use.
 | `sternpost_mixed_*` | by a member that has started in mixed mode |
 | `sternpost_prefix_quota_used_percent` | once `sternpost limit` has set a quota |
 | `sternpost_tls_*` | if TLS is configured. The label `side` is `client` or `peer` |
-| `sternpost_usage_*` | with `--sternpost-usage` or `--sternpost-console` |
+| `sternpost_usage_*` | with `--sternpost-usage` |
 | `grpc_server_handling_seconds` | with `--metrics=extensive` |
 """
 

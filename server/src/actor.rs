@@ -27,9 +27,6 @@ pub struct Connection {
     /// The common name of the client's certificate, empty if the certificate has none. `None` if
     /// the client presented no certificate.
     pub certificate: Option<Arc<str>>,
-    /// Set for an anonymous caller of the console at a metrics URL. Such a caller can't change
-    /// anything, and can't read the member's log or flags.
-    pub is_view_only: bool,
     /// Tracks the memory that the connection's calls hold.
     pub account: ConnectionMemory,
 }
@@ -98,11 +95,6 @@ impl Actor {
             Self::Client(client) => client.credentials.as_deref(),
             Self::System => None,
         }
-    }
-
-    /// See [`Connection::is_view_only`].
-    pub fn is_view_only(&self) -> bool {
-        matches!(self, Self::Client(client) if client.connection.is_view_only)
     }
 
     /// The memory tracker of the client's connection; for `System`, a tracker that counts nothing.
@@ -201,7 +193,7 @@ impl Principal {
 
     /// Like [`Principal::check_permission`], for an operation that was permitted when it started,
     /// such as a watch. The check uses the user that was resolved when the operation started, even
-    /// if the token has expired since then.
+    /// if the token has expired since then. It fails if the credential was revoked.
     pub fn recheck_permission<E>(
         &self,
         view: &ReadView,

@@ -134,6 +134,9 @@ errors! {
     LayeredRulesUnsupported = FailedPrecondition, "etcdserver: a second rule of this kind, client and prefix needs feature level 3: remove the first, or upgrade all members and remove --sternpost-keep-feature-level";
     TooManyRules = InvalidArgument, "etcdserver: the cluster has too many rules: remove some first";
     // After this text, etcd's Go client repeats even a write, on its next endpoint.
+    // After any other code, a Go client closes its watches instead of logging in again. Without
+    // etcd's prefix, locks and elections keep the code.
+    CredentialsRevoked = Unavailable, "the credentials of this call were revoked: log in again";
     UseAnotherMember = Unavailable, "there is no connection available";
     UnexpectedAnswer = Internal, "etcdserver: the answer does not belong to the request";
 }
@@ -160,9 +163,11 @@ pub mod cancel_reason {
     /// The cancel reason for a caller that lacks memory or permission. For permissions, the text is a
     /// whole gRPC error, formatted as Go prints it.
     pub fn refused(error: crate::error::ApiError) -> &'static str {
-        use crate::error::ApiError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
+        use crate::error::ApiError::{
+            AuthOldRevision, CredentialsRevoked, InvalidAuthToken, UserEmpty,
+        };
         match error {
-            InvalidAuthToken => {
+            InvalidAuthToken | CredentialsRevoked => {
                 "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
             }
             AuthOldRevision => {
@@ -172,6 +177,13 @@ pub mod cancel_reason {
             crate::error::ApiError::RequestTooManyRequests => error.text(),
             _ => "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
         }
+    }
+}
+
+impl ApiError {
+    /// Whether a status was made from this error.
+    pub fn is(self, status: &Status) -> bool {
+        (status.code(), status.message()) == (self.code(), self.text())
     }
 }
 
@@ -220,6 +232,8 @@ impl From<AuthError> for ApiError {
     fn from(error: AuthError) -> Self {
         match error {
             AuthError::InvalidToken => Self::InvalidAuthToken,
+            AuthError::OldRevision => Self::AuthOldRevision,
+            AuthError::Revoked => Self::CredentialsRevoked,
             AuthError::VerifyOnlyKey => Self::VerifyOnlyKey,
             AuthError::PasswordTooLong => Self::PasswordTooLong,
             AuthError::TooManyRequests => Self::RequestTooManyRequests,
@@ -376,6 +390,7 @@ mod tests {
             ApiError::LimitsUnsupported,
             ApiError::LayeredRulesUnsupported,
             ApiError::TooManyRules,
+            ApiError::CredentialsRevoked,
             ApiError::UseAnotherMember,
             ApiError::UnexpectedAnswer,
         ];

@@ -190,7 +190,9 @@ impl Services {
             self.published.clone(),
         );
         if let Some(usage) = member.usage.clone() {
-            usage.gauges().for_each(|gauge| member.metrics.add(gauge));
+            // The labels name prefixes and users, and `/metrics` needs no login.
+            let gauges = usage.gauges().filter(|_| member.config.sternpost_usage);
+            gauges.for_each(|gauge| member.metrics.add(gauge));
             let (store, stopping) = (member.node.reads().clone(), member.stopping.clone());
             self.tasks.spawn_blocking(move || {
                 if let Err(error) = usage.run(&store, || stopping.is_cancelled()) {

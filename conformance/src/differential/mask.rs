@@ -125,8 +125,8 @@ pub const MASKS: &[Mask] = &[
         },
     },
     Mask {
-        what: "Authenticate.token: only its parts and the lengths of the non-numeric ones",
-        why: "made of random letters, an index and a signature",
+        what: "Authenticate.token: only its parts and the lengths of the random ones",
+        why: "made of random letters, an index and a signature; our JWTs have one more claim",
         apply: |_, reply| {
             if let Reply::Authenticate(reply) = reply {
                 let parts = reply
@@ -134,6 +134,9 @@ pub const MASKS: &[Mask] = &[
                     .split('.')
                     .map(|part| match part.parse::<u64>() {
                         Ok(_) => "a number".to_owned(),
+                        Err(_) if reply.token.split('.').nth(1) == Some(part) => {
+                            "claims".to_owned()
+                        }
                         Err(_) => format!("{} letters", part.len()),
                     });
                 reply.token = parts.collect::<Vec<_>>().join(", ");

@@ -153,7 +153,7 @@ fn format_gateway_response(answer: &HttpResponse) -> String {
 }
 
 /// A codec for messages that are already encoded.
-struct Plain;
+pub struct Plain;
 
 impl Codec for Plain {
     type Encode = Bytes;

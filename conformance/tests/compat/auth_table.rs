@@ -109,12 +109,18 @@ async fn certificate_callers_get_the_same_results_as_on_etcd() {
 /// Invalid variants of root's `token`, each with a description. Variants with an invalid claim are
 /// signed correctly, so that only the claim can cause their rejection.
 fn forged(files: &Pki, token: &str) -> Vec<(&'static str, String)> {
-    let good = jwt::claims(token);
+    let mut good = jwt::claims(token);
+    // Only Sternpost has this claim.
+    good.as_object_mut()
+        .expect("an object")
+        .remove("password_id");
     let with = |field: &str, value| {
         let mut claims = good.clone();
         claims[field] = value;
         claims
     };
+    let mut old = jwt::claims(token);
+    old["revision"] = json!(1);
     let mut endless = good.clone();
     endless
         .as_object_mut()
@@ -127,10 +133,7 @@ fn forged(files: &Pki, token: &str) -> Vec<(&'static str, String)> {
             "an expired token",
             jwt::token(&right, &with("exp", json!(1_000_000_000))),
         ),
-        (
-            "a token of an old revision",
-            jwt::token(&right, &with("revision", json!(1))),
-        ),
+        ("a token of an old revision", jwt::token(&right, &old)),
         (
             "a token of no revision",
             jwt::token(&right, &with("revision", json!(null))),

@@ -20,6 +20,7 @@ mod older_etcd;
 mod peer_sockets;
 mod pprof;
 mod protocol;
+mod revocation;
 mod starts;
 mod tls_matrix;
 mod traces;

@@ -31,7 +31,7 @@ fn the_flag_decides_which_routes_exist() {
             "--sternpost-console={mode} --listen-metrics-urls=http://{metrics}"
         ))
         .start();
-        for (endpoint, write) in [(target.endpoint(), write), (metrics.as_str(), 404)] {
+        for (endpoint, read, write) in [(target.endpoint(), read, write), (&metrics, 404, 404)] {
             let status = |method| call(&Credentials::default(), endpoint, method, "").status;
             assert_eq!(
                 http::get(endpoint, "/console/").expect("it answers").status,
@@ -39,47 +39,8 @@ fn the_flag_decides_which_routes_exist() {
             );
             assert_eq!([status("Browse"), status("Txn")], [read, write], "{mode}");
         }
-        assert_eq!(
-            target.get("/metrics").body.contains("sternpost_usage_"),
-            mode != "off"
-        );
+        assert!(!target.get("/metrics").body.contains("sternpost_usage_"));
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_metrics_url_needs_a_login_for_edits_and_the_log() {
-    let metrics = format!("{}:12381", Addresses::loopback().host(0));
-    let target = server(&format!(
-        "--sternpost-console=write --bcrypt-cost=4 --listen-metrics-urls=http://{metrics}"
-    ))
-    .start();
-    let allowed = |token: &str| {
-        let delete = r#"{"success":[{"request_delete_range":{"key":"aw=="}}]}"#;
-        [
-            ("Report", ""),
-            ("Report", r#"{"details":true}"#),
-            ("Txn", delete),
-        ]
-        .map(|(method, body)| {
-            let request = Request {
-                host: &metrics,
-                method: "POST",
-                path: &format!("/console/api/{method}"),
-                headers: &[("Sternpost-Console", "1"), ("Authorization", token)],
-                body,
-            };
-            let stream = http::connect(&metrics).expect("it connects");
-            request.send(stream).expect("it answers").status == 200
-        })
-    };
-    assert_eq!(allowed("none"), [true, false, false]);
-    let session = call(&Credentials::default(), &metrics, "Session", "").body;
-    assert!(!session.contains("console_writes"), "{session}");
-    let client = target.client().await;
-    auth::set_up(&client).await.expect("users are added");
-    assert_eq!(allowed("none"), [false; 3]);
-    let token = auth::log_in(&client, "root", "root").await;
-    assert_eq!(allowed(&token.expect("a token")), [true; 3]);
 }
 
 #[test]
@@ -106,16 +67,9 @@ async fn a_certificate_has_the_permissions_of_its_user() {
         files.mutual(["127.0.0.1".to_owned()]),
         files.client("root"),
     );
-    let metrics = format!("{}:12381", Addresses::loopback().host(0));
-    let target = server(&format!(
-        "--sternpost-console=read --listen-metrics-urls=http://{metrics}"
-    ))
-    .secured(&security)
-    .start();
-    assert_eq!(
-        call(&Credentials::default(), &metrics, "Browse", "").status,
-        403
-    );
+    let target = server("--sternpost-console=read")
+        .secured(&security)
+        .start();
     auth::set_up(&target.client().await)
         .await
         .expect("users are added");

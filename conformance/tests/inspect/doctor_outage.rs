@@ -17,6 +17,31 @@ enum Access {
     Certificate,
 }
 
+#[test]
+fn a_peer_certificate_that_the_others_would_refuse_is_reported() {
+    let (files, addresses) = (Arc::new(Pki::new()), Addresses::loopback());
+    let hosts: Vec<String> = (0..3).map(|nth| addresses.host(nth)).collect();
+    let mut flags = files.mutual(hosts.clone());
+    flags.retain(|it| it.starts_with("--peer-"));
+    let security = Security::by(&files, flags, Default::default());
+    let plan = Plan::new(Kind::Sternpost, 3).on(&addresses);
+    let cluster = plan.secured(&security).start();
+    let at = format!("--endpoints {}", cluster.endpoint(0));
+    finds_only(&[], &at);
+    let hosts = [hosts, vec!["127.0.0.1".to_owned()]].concat();
+    let (other, member) = (Pki::new(), Subject::member("member", &hosts));
+    // The caller's certificate is refused after its handshake, and the server's within it.
+    for wrong in [
+        files.authority().issue(&member.clone().server_only()),
+        other.issue("m", &member),
+    ] {
+        files.write_pair("member", &wrong);
+        finds_only(&["certificate-refused"], &at);
+        files.issue("member", &member);
+        finds_only(&[], &at);
+    }
+}
+
 /// Returns the cluster, and the flags for its clients.
 async fn start(kind: Kind, access: Access) -> (Cluster, String) {
     let (files, addresses) = (Arc::new(Pki::new()), Addresses::loopback());

@@ -12,6 +12,7 @@ mod doctor_member;
 mod doctor_outage;
 mod doctor_summary;
 mod limits;
+mod open_doors;
 mod reference;
 mod secrets;
 mod slow_calls;

@@ -7,6 +7,7 @@
 //! token. It may apply that entry while the request is waiting.
 
 use crate::error::AuthError;
+use bytes::Bytes;
 use std::{
     fmt,
     sync::{Arc, OnceLock},
@@ -41,8 +42,16 @@ pub enum RawCredential {
 pub struct Credentials {
     credential: RawCredential,
     verifier: Arc<dyn TokenVerifier>,
-    /// The user that the first successful resolution returned.
-    known: OnceLock<Arc<str>>,
+    known: OnceLock<Known>,
+}
+
+/// The result of the first successful resolution.
+struct Known {
+    user: Arc<str>,
+    /// The store's auth revision at that time.
+    revision: u64,
+    /// See [`Credentials::basis`].
+    basis: Option<Bytes>,
 }
 
 impl Credentials {
@@ -57,6 +66,7 @@ impl Credentials {
 
     /// Resolves the credential to a user.
     pub fn authenticate(&self, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
+        self.known_user(auth)?;
         let login = match &self.credential {
             RawCredential::Token(token) => self.verifier.login(token, auth)?,
             RawCredential::Certificate(name) => AuthenticatedUser {
@@ -64,20 +74,45 @@ impl Credentials {
                 revision: auth.revision(),
             },
         };
-        self.known.get_or_init(|| login.user.clone());
+        self.known.get_or_init(|| Known {
+            user: login.user.clone(),
+            revision: auth.revision(),
+            basis: self.basis(&login.user, auth).cloned(),
+        });
         Ok(login)
     }
 
     /// Like [`Credentials::authenticate`], but for an operation that has already started. A user
-    /// that was resolved earlier stays valid, even if the token has expired since.
+    /// that was resolved earlier stays valid if the token has only expired.
     pub fn authenticate_ongoing(&self, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
-        match self.known.get() {
+        match self.known_user(auth)? {
             None => self.authenticate(auth),
             Some(user) => Ok(AuthenticatedUser {
                 user: user.clone(),
                 revision: auth.revision(),
             }),
         }
+    }
+
+    /// The user that was resolved earlier. Fails if the credential has been revoked since.
+    fn known_user(&self, auth: &AuthStore) -> Result<Option<&Arc<str>>, AuthError> {
+        match self.known.get() {
+            Some(Known {
+                user,
+                revision,
+                basis: Some(basis),
+            }) if auth.revision() > *revision && self.basis(user, auth) != Some(basis) => {
+                Err(AuthError::Revoked)
+            }
+            known => Ok(known.map(|it| &it.user)),
+        }
+    }
+
+    /// What the credential depends on: its user, and for a token also that user's password.
+    fn basis<'a>(&self, user: &str, auth: &'a AuthStore) -> Option<&'a Bytes> {
+        static NO_PASSWORD: Bytes = Bytes::new();
+        let hash = &auth.user(user)?.password_hash;
+        Some(self.token().map_or(&NO_PASSWORD, |_| hash))
     }
 
     /// The token; `None` for a certificate.
@@ -90,7 +125,7 @@ impl Credentials {
 
     /// The user, if the credential was ever resolved.
     pub fn resolved_user(&self) -> Option<&Arc<str>> {
-        self.known.get()
+        self.known.get().map(|it| &it.user)
     }
 }
 
@@ -103,7 +138,7 @@ impl fmt::Debug for Credentials {
         };
         f.debug_struct("Credentials")
             .field("credential", &kind)
-            .field("known", &self.known.get())
+            .field("known", &self.resolved_user())
             .finish()
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Authorization is decided by `sternpost_storage::Rights`, which each view of the state machine
 //! provides. Nothing in this crate is persistent. Tokens are not revoked individually. Instead, a
-//! simple token is invalid if its user's password was changed after the login, or if authentication
-//! was enabled again after the login. The auth store holds the log indexes of both changes.
+//! token is invalid once its user is deleted or has another password. A simple token is also invalid
+//! if authentication was enabled again after the login.
 //!
 //! There are two kinds of tokens, selected by `--auth-token`:
 //!
@@ -25,7 +25,7 @@ pub use extract::extract_credential;
 pub use jwt::Jwt;
 #[cfg(feature = "testing")]
 pub use jwt::fuzz::fuzz_token;
-pub use passwords::Passwords;
+pub use passwords::{Passwords, salt_of, with_salt};
 pub use simple::{NewToken, SimpleTokens};
 
 use anyhow::anyhow;
@@ -85,10 +85,13 @@ impl TokenVerifier for Tokens {
                 user,
                 revision: auth.revision(),
             }),
-            Self::Jwt(jwt) => jwt.check(token).map(|claims| AuthenticatedUser {
-                user: claims.user,
-                revision: claims.revision,
-            }),
+            Self::Jwt(jwt) => match jwt.check(token) {
+                Some(claims) if claims.is_revoked(auth) => return Err(AuthError::OldRevision),
+                claims => claims.map(|claims| AuthenticatedUser {
+                    user: claims.user,
+                    revision: claims.revision,
+                }),
+            },
         };
         login.ok_or(AuthError::InvalidToken)
     }

@@ -5,7 +5,8 @@
 
 use crate::error::AuthError;
 use aws_lc_rs::rand;
-use bcrypt::Version;
+use base64::{Engine as _, alphabet, engine};
+use bcrypt::{HashParts, Version};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
@@ -102,6 +103,25 @@ fn salted(password: &str, cost: u32, salt: [u8; 16]) -> Bytes {
     let hash = bcrypt::hash_with_salt(password, cost, salt).expect("the bcrypt cost is valid");
     // Use the `$2a$` prefix, as etcd does, so that etcd's own tools can read the hash.
     hash.format_for_version(Version::TwoA).into()
+}
+
+/// The public part of a hash: its cost and salt, with a blank checksum. If there is no valid hash,
+/// any salt will do.
+pub fn salt_of(hash: &[u8]) -> String {
+    let valid = str::from_utf8(hash)
+        .ok()
+        .and_then(|it| it.parse::<HashParts>().ok());
+    let (cost, salt) = valid.map_or((10, ".".repeat(22)), |it| (it.get_cost(), it.get_salt()));
+    format!("$2a${cost:02}${salt}{}", ".".repeat(31))
+}
+
+/// The hash of a password with the cost and salt of another hash. Takes as long as a login.
+pub fn with_salt(password: &str, other: &str) -> Option<Bytes> {
+    let parts: HashParts = other.parse().ok()?;
+    let base64 = engine::GeneralPurpose::new(&alphabet::BCRYPT, engine::general_purpose::NO_PAD);
+    let salt = base64.decode(parts.get_salt()).ok()?.try_into().ok()?;
+    let hash = bcrypt::hash_with_salt(password, parts.get_cost(), salt).ok()?;
+    Some(hash.format_for_version(Version::TwoA).into())
 }
 
 /// A hash that no password matches: salt and checksum are zero.

@@ -2,6 +2,7 @@
 //! allowed to bootstrap a new cluster.
 
 use crate::{
+    admission::NEEDS_SECRET,
     election::Election,
     service::{JoinService, random_id},
     size::{Size, SizeSource},
@@ -107,7 +108,15 @@ impl Candidate {
             });
         }
         if survey.statuses().any(|it| it.cluster_id != 0) {
-            return Err(wait_reason(&own, &survey).to_owned());
+            // Only the members that the flags name get a proof of the password.
+            let named = survey.answers.values().filter(|it| it.is_joined);
+            let mut salts = named.map(|it| &it.status.password_salt);
+            let Some(salt) = salts.find(|it| !it.is_empty()) else {
+                return Err(wait_reason(&own, &survey).to_owned());
+            };
+            self.service.secrets.hash(salt.clone()).await;
+            let reason = wait_reason(&own, &survey);
+            return Err(format!("{reason}; {NEEDS_SECRET}"));
         }
         let size = self.size.get(&survey).await;
         let size = size.map_err(|error| error.to_string())?;

@@ -12,6 +12,7 @@
 //! - `standing` decides whether a member may vote and act for the cluster, which [`Readiness`]
 //!   reports. Its `assessor` looks for older data (`sole_voter`), a copy of another member's data
 //!   (`original`) and a second cluster (`conflict`).
+//! - With authentication, `admission` needs a proof of one of the cluster's `secrets`.
 //! - Pods of other releases are ignored (`scope`).
 //! - A rolling restart can turn on peer TLS (`tls_rollout`).
 //! - [`Recovery`] lets an operator recover from a lost quorum, with the data of a member or of the
@@ -20,6 +21,7 @@
 //! A process without data never takes the ID of an earlier member, because that member may have
 //! cast a vote that the new process knows nothing about.
 
+mod admission;
 mod assessor;
 mod candidate;
 mod conflict;
@@ -31,6 +33,7 @@ mod recovery;
 mod recovery_source;
 mod routes;
 mod scope;
+mod secrets;
 mod service;
 mod size;
 mod sole_voter;
@@ -50,3 +53,4 @@ pub use routes::PeerRoutes;
 pub use service::{Archive, JoinService, Restart};
 pub use steps::StepLog;
 pub use supervisor::Supervisor;
+pub use tls_rollout::Plaintext;

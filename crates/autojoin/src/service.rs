@@ -1,6 +1,11 @@
 //! The gRPC service `Join`, which reports the status of this process to other processes.
 
-use crate::{scope::Scope, sole_voter, tls_rollout};
+use crate::{
+    scope::Scope,
+    secrets::{Secrets, root_salt},
+    sole_voter,
+    tls_rollout::{self, Plaintext},
+};
 use anyhow::anyhow;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
@@ -62,9 +67,8 @@ pub trait Archive: Send + Sync {
 
 /// Serves status and recovery requests from other processes.
 pub struct JoinService {
-    /// Until this is cancelled, the TLS peer listeners must also accept plaintext. It is cancelled
-    /// from the start, unless a rolling restart is turning on peer TLS.
-    pub plaintext_ended: CancellationToken,
+    /// Whether the TLS peer listeners must also accept plaintext.
+    pub plaintext: Plaintext,
     /// Set by the server once the member's data is open.
     pub archive: OnceLock<Box<dyn Archive>>,
     /// The parts of the status that don't come from the raft node.
@@ -75,6 +79,7 @@ pub struct JoinService {
     /// Cancelled when a signal stops the process, which then can't restart itself.
     pub(crate) stopping: CancellationToken,
     pub(crate) scope: Scope,
+    pub(crate) secrets: Secrets,
     /// `None` while the process is a candidate, which has no data and is not a member yet.
     node: Option<RaftNode>,
     callers: Mutex<BTreeMap<String, Instant>>,
@@ -87,7 +92,6 @@ impl JoinService {
         let mut peer_urls: Vec<String> = urls.map(ToString::to_string).collect();
         peer_urls.sort_unstable();
         let mut own = PeerStatus {
-            token: config.initial_cluster_token.clone(),
             name: config.name.clone(),
             peer_urls,
             member_id: identity.map_or_else(random_id, |it| it.member_id),
@@ -97,16 +101,13 @@ impl JoinService {
             ..PeerStatus::default()
         };
         let members = node.as_ref().map(RaftNode::members).unwrap_or_default();
-        let plaintext_ended = CancellationToken::new();
-        if config.sternpost_peer_tls_rollout && tls_rollout::begin(&mut own, &members) {
-            tracing::warn!(
-                "membership: turning on peer TLS; the peer port accepts unauthenticated plaintext until all members have TLS"
-            );
-        } else {
-            plaintext_ended.cancel();
+        let plaintext = Plaintext::default();
+        if !(config.sternpost_peer_tls_rollout && tls_rollout::begin(&mut own, &members)) {
+            plaintext.ended.cancel();
         }
         Arc::new(Self {
-            plaintext_ended,
+            plaintext,
+            secrets: Secrets::new(config),
             archive: OnceLock::new(),
             own: Mutex::new(own),
             called: Notify::new(),
@@ -148,6 +149,14 @@ impl JoinService {
             });
             status.members = members.collect();
         }
+        status
+    }
+
+    /// The status for a request to another process.
+    pub(crate) fn introduction(&self) -> PeerStatus {
+        let mut status = self.status();
+        status.token = self.secrets.public_token();
+        self.secrets.sign(&mut status);
         status
     }
 
@@ -213,7 +222,7 @@ impl Join for JoinService {
         let mut status = self.status();
         let mut response = pb::ExchangeResponse::default();
         if let Some(caller) = request.into_inner().caller {
-            if caller.token != status.token {
+            if !self.secrets.shares_token(&caller) {
                 return Err(Status::failed_precondition(
                     "it has a different --initial-cluster-token",
                 ));
@@ -221,6 +230,7 @@ impl Join for JoinService {
             self.scope
                 .check(&caller)
                 .map_err(|_| Status::failed_precondition("it belongs to another release"))?;
+            self.secrets.sign(&mut status);
             let is_foreign =
                 self.node.is_some() && ![0, status.cluster_id].contains(&caller.cluster_id);
             if is_foreign || self.is_stranger(caller.member_id) {
@@ -229,6 +239,9 @@ impl Join for JoinService {
             if !is_foreign {
                 if let Some(node) = &self.node {
                     let (view, id) = (node.reads().view(), MemberId(caller.member_id));
+                    if self.secrets.are_needed(view.auth()) && !self.secrets.has_secret_token() {
+                        status.password_salt = root_salt(view.auth());
+                    }
                     response.caller_is_member =
                         view.members().iter().any(|(known, _)| *known == id);
                     response.caller_is_removed = view.is_removed_member(id);

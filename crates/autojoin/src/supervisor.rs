@@ -2,6 +2,7 @@
 //! members' addresses have changed. On the leader, it also changes the membership.
 
 use crate::{
+    admission::Admission,
     assessor::Assessor,
     readiness::Readiness,
     routes::PeerRoutes,
@@ -51,6 +52,7 @@ pub struct Supervisor {
     config: Config,
     node: RaftNode,
     surveyor: Surveyor,
+    admission: Admission,
     size: SizeSource,
     /// Taken by [`Supervisor::run`].
     assessor: Mutex<Option<Assessor>>,
@@ -80,6 +82,7 @@ impl Supervisor {
         }
         Self {
             service,
+            admission: Admission::new(tls.clone()),
             surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
             size: SizeSource::new(config),
             assessor: Mutex::new(Some(assessor)),
@@ -191,7 +194,13 @@ impl Supervisor {
 
     /// Surveys the candidates and the members of this cluster.
     async fn survey(&self) -> Survey {
-        let survey = self.surveyor.survey(Some(&self.service)).await;
+        let mut survey = self.surveyor.survey(Some(&self.service)).await;
+        let (secrets, auth) = (
+            &self.service.secrets,
+            self.node.reads().view().auth().clone(),
+        );
+        self.admission.filter(&mut survey, secrets, &auth).await;
+        self.follow_tls_rollout(&survey);
         self.routes.update(&self.node.members(), &survey);
         let guard = self.node.endpoint().guard();
         if survey
@@ -263,17 +272,36 @@ impl Supervisor {
         }
     }
 
+    fn follow_tls_rollout(&self, survey: &Survey) {
+        let plaintext = &self.service.plaintext;
+        if plaintext.ended.is_cancelled() || plaintext.begun.is_cancelled() {
+            return;
+        }
+        // etcd members don't answer surveys.
+        let is_needed =
+            self.node.is_mixed() || tls_rollout::is_needed(&self.node.members(), survey);
+        tls_rollout::advertise(&mut self.service.own.lock(), !is_needed);
+        if is_needed {
+            tracing::warn!(
+                "membership: turning on peer TLS; the peer port accepts unauthenticated plaintext until all members have TLS"
+            );
+            plaintext.begun.cancel();
+        }
+    }
+
     fn advance_tls_rollout(&self, survey: &Survey) {
-        if self.service.plaintext_ended.is_cancelled() {
+        let plaintext = &self.service.plaintext;
+        if plaintext.ended.is_cancelled() {
             return;
         }
         let members = self.node.members();
         let advanced = tls_rollout::advance(&mut self.service.own.lock(), &members, survey);
         match advanced {
             Ok(()) => {
-                self.service.plaintext_ended.cancel();
+                plaintext.ended.cancel();
                 tracing::info!("membership: the peer port now requires TLS");
             }
+            Err(_) if !plaintext.begun.is_cancelled() => {}
             Err(missing) => self.report(&format!(
                 "the peer port accepts unauthenticated plaintext until {missing}"
             )),

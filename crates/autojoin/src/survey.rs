@@ -21,6 +21,8 @@ pub struct Answer {
     pub reached_at: Option<String>,
     /// Whether it has answered over TLS at an advertised host and port.
     pub has_tls: bool,
+    /// Whether it has answered without TLS.
+    pub has_plaintext: bool,
     /// Whether it has answered at a `--sternpost-join` address.
     pub is_joined: bool,
     pub lists_us: bool,
@@ -43,6 +45,8 @@ pub struct Survey {
     pub answers: BTreeMap<u64, Answer>,
     /// The errors from querying the `--sternpost-join` addresses.
     pub errors: Vec<String>,
+    /// The URLs of processes that run, but have another token or lack `--sternpost-join`.
+    pub refusing: BTreeSet<String>,
     /// The names of the processes at those addresses that are members of another cluster. They are
     /// not among the answers. Empty unless this process is a member.
     pub rivals: BTreeSet<String>,

@@ -25,7 +25,7 @@ use sternpost_proto::internal::{
 use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
 use sternpost_tls::{Resolver, TlsDialer};
 use tokio::{net::TcpStream, time::timeout};
-use tonic::transport::Channel;
+use tonic::{Code, transport::Channel};
 
 /// A connection is closed after this long without any sign of life.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -41,6 +41,8 @@ pub struct Surveyor {
     clients: Mutex<BTreeMap<Target, JoinClient<Channel>>>,
     /// The URLs learned from the last round's responses.
     learned: Mutex<BTreeSet<String>>,
+    /// The next [`Survey::refusing`].
+    refusing: Mutex<BTreeSet<String>>,
 }
 
 impl Surveyor {
@@ -51,18 +53,19 @@ impl Surveyor {
             resolver: Resolver::default(),
             clients: Mutex::default(),
             learned: Mutex::default(),
+            refusing: Mutex::default(),
         }
     }
 
     /// Asks all processes in parallel. `own` is `None` in the command line tool.
     pub async fn survey(&self, own: Option<&JoinService>) -> Survey {
         let request = ExchangeRequest {
-            caller: own.map(JoinService::status),
+            caller: own.map(JoinService::introduction),
         };
         let mut named = self.learned.lock().clone();
         named.extend(request.caller.iter().flat_map(urls_in));
         named.extend(own.into_iter().flat_map(JoinService::callers));
-        if own.is_some_and(|it| !it.plaintext_ended.is_cancelled()) {
+        if own.is_some_and(|it| !it.plaintext.ended.is_cancelled()) {
             named.extend(named.clone().iter().map(|url| with_tls(url)));
         }
         let named = named
@@ -95,6 +98,7 @@ impl Surveyor {
         self.clients
             .lock()
             .retain(|target, _| working.contains(target));
+        survey.refusing = std::mem::take(&mut self.refusing.lock());
         *self.learned.lock() = survey.statuses().flat_map(urls_in).collect();
         survey
     }
@@ -159,7 +163,15 @@ impl Surveyor {
             .clone();
         match timeout(RESPONSE_TIMEOUT, client.exchange(request.clone())).await {
             Ok(Ok(response)) => Ok((address, response.into_inner())),
-            Ok(Err(status)) => Err(format!("{address}: {}", cause(&status))),
+            Ok(Err(status)) => {
+                if matches!(
+                    status.code(),
+                    Code::FailedPrecondition | Code::Unimplemented
+                ) {
+                    self.refusing.lock().insert(url.to_string());
+                }
+                Err(format!("{address}: {}", cause(&status)))
+            }
             Err(_) => Err(format!("{address}: no answer in time")),
         }
     }
@@ -167,7 +179,7 @@ impl Surveyor {
 
 /// The innermost error, such as a refused certificate.
 pub fn cause(status: &tonic::Status) -> String {
-    if status.code() == tonic::Code::Unimplemented {
+    if status.code() == Code::Unimplemented {
         return "it runs without --sternpost-join".to_owned();
     }
     let causes = std::iter::successors(status.source(), |error| (*error).source());
@@ -248,6 +260,7 @@ fn record(survey: &mut Survey, url: String, is_joined: bool, response: ExchangeR
         survey.answers.remove(&status.member_id);
     }
     let answer = survey.answers.entry(status.member_id).or_default();
+    answer.has_plaintext |= url.starts_with("http://");
     answer.has_tls |= status.peer_urls.iter().any(|it| with_tls(it) == url);
     if status.peer_urls.contains(&url) {
         answer.reached_at = Some(url);

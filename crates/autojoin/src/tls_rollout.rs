@@ -2,29 +2,60 @@
 //!
 //! Members that have not restarted yet have no certificates. A restarted member therefore:
 //!
-//! 1. accepts plaintext as well as TLS, and keeps advertising `http://`;
+//! 1. accepts plaintext as well as TLS, and keeps advertising `http://`, if such a member answers;
 //! 2. advertises `https://` once every member has answered it over TLS;
 //! 3. closes its plaintext connections once the member list has the new URL.
 //!
-//! Only the member list on disk can begin a rollout, and only if the member was listed with
-//! plaintext before. No message can make a member accept plaintext again.
+//! Plaintext also needs a member list on disk that shows this member without TLS. So neither a
+//! message nor a reverted volume alone can make a member accept plaintext again.
 
 use crate::survey::{Survey, with_tls};
 use sternpost_proto::internal::PeerStatus;
 use sternpost_raft::roster::{ListedMember, parked_url};
+use tokio_util::sync::CancellationToken;
 
-/// Returns whether a rollout begins. If so, changes the advertised URLs to plaintext.
+/// The time in which a member accepts plaintext beside TLS.
+#[derive(Clone, Default)]
+pub struct Plaintext {
+    pub(crate) begun: CancellationToken,
+    pub(crate) ended: CancellationToken,
+}
+
+impl Plaintext {
+    /// A token that is cancelled at the end of that time; `None` before and after it.
+    pub fn until(self) -> Option<CancellationToken> {
+        (self.begun.is_cancelled() && !self.ended.is_cancelled()).then_some(self.ended)
+    }
+}
+
+/// Returns whether a rollout may follow. If so, keeps advertising plaintext until the first survey.
 pub fn begin(own: &mut PeerStatus, members: &[ListedMember]) -> bool {
     let is_plaintext = |url: &String| !is_tls(url) && *url != parked_url(own.member_id);
     let listed = members.iter().find(|it| it.id == own.member_id);
     let begins = own.peer_urls.iter().all(|url| is_tls(url))
         && listed.is_some_and(|it| it.peer_urls.iter().all(is_plaintext));
     if begins {
-        for url in &mut own.peer_urls {
+        advertise(own, false);
+    }
+    begins
+}
+
+/// Whether a listed member answers, but not over TLS.
+pub fn is_needed(members: &[ListedMember], survey: &Survey) -> bool {
+    let mut answers = members.iter().filter_map(|it| survey.answers.get(&it.id));
+    let mut urls = members.iter().flat_map(|it| &it.peer_urls);
+    answers.any(|it| it.has_plaintext && !it.has_tls)
+        || urls.any(|url| !is_tls(url) && survey.refusing.contains(url))
+}
+
+/// Changes the scheme of the advertised URLs.
+pub fn advertise(own: &mut PeerStatus, has_tls: bool) {
+    for url in &mut own.peer_urls {
+        *url = with_tls(url);
+        if !has_tls {
             *url = url.replacen("https://", "http://", 1);
         }
     }
-    begins
 }
 
 /// Updates the advertised URLs. Succeeds once plaintext may end; the error says what is missing.
@@ -44,7 +75,7 @@ pub fn advance(
             "{lacking:?} answer over TLS: restart them with valid peer certificates"
         ));
     }
-    own.peer_urls = own.peer_urls.iter().map(|url| with_tls(url)).collect();
+    advertise(own, true);
     match is_done {
         true => Ok(()),
         false => Err("the leader has listed its https:// URL".to_owned()),
@@ -58,6 +89,25 @@ fn is_tls(url: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plaintext_needs_a_listed_member_without_tls() {
+        let members = [ListedMember {
+            id: 1,
+            peer_urls: vec!["http://a:1".to_owned()],
+            ..ListedMember::default()
+        }];
+        let mut survey = Survey::default();
+        survey.answers.entry(2).or_default().has_plaintext = true;
+        survey.answers.entry(1).or_default();
+        assert!(!is_needed(&members, &survey));
+        survey.answers.entry(1).or_default().has_plaintext = true;
+        assert!(is_needed(&members, &survey));
+        survey.answers.entry(1).or_default().has_tls = true;
+        assert!(!is_needed(&members, &survey));
+        survey.refusing.insert("http://a:1".to_owned());
+        assert!(is_needed(&members, &survey));
+    }
 
     #[test]
     fn plaintext_lasts_from_an_http_listing_until_all_members_have_tls() {

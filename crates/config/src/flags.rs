@@ -286,7 +286,7 @@ flags! {
     sternpost_statefulset: String as Text = "" => Supported;
     /// With --sternpost-join, replace a member that has lost its data, or that starts on an outdated copy of its data. Not in etcd.
     sternpost_replace_lost_members: bool as Bool = "false" => Supported;
-    /// With --sternpost-join, let a rolling restart turn on peer TLS. Until all members have TLS, a member that the member list shows with an http:// URL also accepts plaintext. Not in etcd.
+    /// With --sternpost-join, let a rolling restart turn on peer TLS. Until all members have TLS, a member that the member list shows with an http:// URL also accepts plaintext, once another member answers only without TLS. Not in etcd.
     sternpost_peer_tls_rollout: bool as Bool = "false" => Supported;
     /// This member's priority for becoming the leader, which may be negative. The leader hands over to a healthy voter whose priority is higher than its own. Not in etcd.
     sternpost_leader_priority: i64 as Int = "0" => Supported;
@@ -406,9 +406,9 @@ flags! {
     auth_token_ttl: Duration as Seconds = "300" => Supported;
 
     Monitoring:
-    /// Serve the web console at /console/ on the client and metrics URLs. The console also turns on --sternpost-usage. Not in etcd.
+    /// Serve the web console at /console/ on the client URLs. Not in etcd.
     sternpost_console: ConsoleMode as ConsoleMode = "off" => Supported;
-    /// Track the space and traffic of each key prefix and the traffic of each client, and export them as metrics. Not in etcd.
+    /// Track the space and traffic of each key prefix and the traffic of each client, and export them as metrics. Their labels show prefixes and user names to anyone who can read /metrics. Not in etcd.
     sternpost_usage: bool as Bool = "false" => Supported;
     /// Serve CPU profiles at /debug/pprof/profile on client URLs, without authentication.
     enable_pprof: bool as Bool = "false" => Supported;

@@ -74,7 +74,7 @@ families! {
         memory_limit: gauge("sternpost_memory_limit_bytes");
         /// Lines of the audit log that were dropped, because the log's disk was full or too slow.
         audit_lost_lines: counter("sternpost_audit_lost_lines_total");
-        /// How much of each quota set with `sternpost limit` is used, in percent.
+        /// How much of each quota set with `sternpost limit` is used, in percent. Without `--sternpost-usage`, the prefix is empty, and the fullest quota counts.
         prefix_quotas: gauges("sternpost_prefix_quota_used_percent", &["prefix", "kind"]);
         /// The toolchain of this server, as a label.
         go_version: gauges("etcd_server_go_version", &["server_go_version"]);

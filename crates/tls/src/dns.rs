@@ -1,11 +1,12 @@
 //! Looks up SRV and PTR records through the system's resolver, so that `/etc/resolv.conf` applies.
-//! The parser treats the response as untrusted.
+//! `simple-dns` parses the response.
 //!
 //! A resolver crate would cost more than it saves: `hickory-resolver` 0.26 adds 42 crates to the
 //! server, even without TLS and DNSSEC.
 
 #![expect(unsafe_code, reason = "only libc has the system's resolver")]
 
+use simple_dns::{Name, Packet, rdata::RData};
 use std::{ffi::CString, io, net::IpAddr};
 
 /// The target of an SRV record.
@@ -19,13 +20,9 @@ pub struct SrvTarget {
 
 /// The maximum size of a DNS response, even over TCP.
 const ANSWER_MAX: usize = 65_535;
-/// The maximum length of a name in bytes. It also limits the number of labels and pointers in a
-/// name.
-const NAME_MAX: usize = 255;
 const CLASS_INTERNET: u16 = 1;
 const TYPE_PTR: u16 = 12;
 const TYPE_SRV: u16 = 33;
-const HEADER_BYTES: usize = 12;
 
 #[link(name = "resolv")]
 unsafe extern "C" {
@@ -94,76 +91,30 @@ fn query(name: &str, kind: u16) -> io::Result<Vec<u8>> {
 
 /// Parses the SRV records of a response; `None` if it is truncated or malformed.
 pub(crate) fn parse_srv(answer: &[u8]) -> Option<Vec<SrvTarget>> {
-    let target = |data: usize| {
-        // Skip priority and weight.
-        let port = number(answer, data + 4)?;
-        let host = name(answer, data + 6)?.0;
-        Some(SrvTarget { host, port })
-    };
-    records(answer, TYPE_SRV)?.into_iter().map(target).collect()
+    let packet = Packet::parse(answer).ok()?;
+    let records = packet.answers.iter().filter_map(|it| match &it.rdata {
+        RData::SRV(srv) => Some((host(&srv.target), srv.port)),
+        _ => None,
+    });
+    let targets = records.map(|(host, port)| Some(SrvTarget { host: host?, port }));
+    targets.collect()
 }
 
 /// Parses the PTR records of a response. As in Go, an invalid name doesn't hide the others.
 pub(crate) fn parse_ptr(answer: &[u8]) -> Vec<String> {
-    let all = records(answer, TYPE_PTR).into_iter().flatten();
-    all.filter_map(|data| Some(name(answer, data)?.0)).collect()
+    let records = Packet::parse(answer).into_iter().flat_map(|it| it.answers);
+    let names = records.filter_map(|it| match it.rdata {
+        RData::PTR(name) => host(&name.0),
+        _ => None,
+    });
+    names.collect()
 }
 
-/// Returns the position of the data of each record of the type `wanted`.
-fn records(answer: &[u8], wanted: u16) -> Option<Vec<usize>> {
-    let (questions, records) = (number(answer, 4)?, number(answer, 6)?);
-    let mut at = HEADER_BYTES;
-    for _ in 0..questions {
-        at = name(answer, at)?.1 + 4;
-    }
-    let mut found = Vec::new();
-    for _ in 0..records {
-        at = name(answer, at)?.1;
-        let (kind, length) = (number(answer, at)?, number(answer, at + 8)?);
-        let data = at + 10;
-        at = data + usize::from(length);
-        if kind == wanted {
-            found.push(data);
-        }
-    }
-    Some(found)
-}
-
-fn number(answer: &[u8], at: usize) -> Option<u16> {
-    let bytes = answer.get(at..)?.first_chunk::<2>()?;
-    Some(u16::from_be_bytes(*bytes))
-}
-
-/// Parses the name at `start`, and returns it with the position after it. If the two highest bits
-/// of a length byte are set, the byte starts a pointer to the rest of the name elsewhere in the
-/// response.
-fn name(answer: &[u8], start: usize) -> Option<(String, usize)> {
-    let (mut text, mut at, mut end) = (String::new(), start, None);
-    for _ in 0..NAME_MAX {
-        let length = *answer.get(at)?;
-        match length {
-            0 => return Some((text, end.unwrap_or(at + 1))),
-            0xc0.. => {
-                end = end.or(Some(at + 2));
-                at = usize::from(number(answer, at)? & 0x3fff);
-            }
-            1..0x40 => {
-                let label = answer.get(at + 1..=at + usize::from(length))?;
-                // Accept only the characters that can be used in the host of a URL.
-                let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
-                if !label.iter().all(is_host) || text.len() + label.len() >= NAME_MAX {
-                    return None;
-                }
-                if !text.is_empty() {
-                    text.push('.');
-                }
-                text.extend(label.iter().map(|byte| char::from(*byte)));
-                at += 1 + label.len();
-            }
-            _ => return None,
-        }
-    }
-    None
+/// A name, if it has only the characters that the host of a URL can have.
+fn host(name: &Name<'_>) -> Option<String> {
+    let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
+    let is_valid = name.as_bytes().flatten().all(is_host);
+    is_valid.then(|| name.to_string())
 }
 
 #[cfg(test)]

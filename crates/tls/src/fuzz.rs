@@ -73,6 +73,7 @@ static RULES: LazyLock<ClientVerifier> = LazyLock::new(|| {
         bundle: Arc::new(bundle),
         allowed: Allowed::All,
         revoked: None,
+        lacks_list: false,
         provider: Arc::new(aws_lc_rs::default_provider()),
     };
     ClientVerifier {

@@ -8,9 +8,10 @@ use super::{
     reloader::TlsReloader,
     settings::Side,
     thread::HandshakeThreads,
+    x509::Purpose,
 };
 use parking_lot::Mutex;
-use rustls::server::Acceptor;
+use rustls::{InvalidMessage, server::Acceptor};
 use std::{
     io,
     net::SocketAddr,
@@ -116,14 +117,15 @@ impl TlsAcceptor {
         // Wait for the `ClientHello` before checking the certificate files. This way, an idle
         // connection causes no file access, and the handshake uses the newest files.
         let socket = MovableSocket::of_client(open()?);
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
+        let begun = begun.map_err(name_plaintext)?;
         if let Some(host) = begun.client_hello().server_name() {
             host.clone_into(sni);
         }
         let state = self.reloader.current().await;
         let config = state.incoming(&begun.client_hello(), begun.io.is_masked());
         let config = config.ok_or_else(|| io::Error::other("no server certificate"))?;
-        let stream = match begun.into_stream(config).into_fallible().await {
+        let mut stream = match begun.into_stream(config).into_fallible().await {
             Ok(stream) => stream,
             Err((error, socket)) => {
                 close_gracefully(socket).await;
@@ -134,6 +136,8 @@ impl TlsAcceptor {
         // could carry the TCP acknowledgement. Acknowledge the message now, because many clients'
         // kernels hold back the first request until the acknowledgement arrives.
         stream.get_ref().0.acknowledge();
+        let verified = state.verified(stream.get_ref().1.peer_certificates(), Purpose::Client);
+        stream.get_mut().0.revocable = verified.map(|it| self.reloader.connections().add(it));
         let presented = stream.get_ref().1.peer_certificates();
         let Some(presented) = presented.and_then(<[_]>::first) else {
             let certificate = None;
@@ -183,6 +187,18 @@ impl TlsAcceptor {
             "others-since-the-last-line" = suppressed,
             "rejected connection on {endpoint} endpoint"
         );
+    }
+}
+
+/// rustls calls plaintext a corrupt message. The first words here are etcd's.
+fn name_plaintext(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            io::Error::other(
+                "tls: first record does not look like a TLS handshake: the caller must use https://",
+            )
+        }
+        _ => error,
     }
 }
 

@@ -13,6 +13,7 @@
 //!   current configuration.
 //! - Verification: `verifiers` decides whether to accept a certificate, `x509` verifies its chain,
 //!   `names` and `address` compare its names. `dns` looks up records, also for discovery.
+//! - `connections` closes the open connections that a new revocation list names.
 //! - Handshakes: `incoming` and `outgoing` perform them on the threads that `thread` provides.
 //!   `movable` then moves the socket to the thread that uses it. `dial` opens TCP connections.
 //!   `resolver` looks up the addresses of members in the background.
@@ -20,6 +21,7 @@
 
 mod address;
 mod bundle;
+mod connections;
 mod dial;
 pub mod dns;
 mod expiry;
@@ -58,6 +60,6 @@ pub use expiry::ExpiryGauges;
 pub use fetch::fetch;
 pub use incoming::TlsAcceptor;
 pub use movable::{MovableSocket, Socket};
-pub use outgoing::{ClientFiles, HandshakeError, TlsDialer};
+pub use outgoing::{ClientFiles, HandshakeError, TlsDialer, is_refusal};
 pub use resolver::Resolver;
 pub use setup::Tls;

@@ -3,7 +3,7 @@
 //! A TLS handshake runs on a different thread than the requests after it, but a Tokio socket
 //! belongs to one runtime.
 
-use super::sni::filter::ClientHelloFilter;
+use super::{connections::Revocable, sni::filter::ClientHelloFilter};
 use socket2::SockRef;
 use std::{
     io::{self, IoSlice},
@@ -50,6 +50,8 @@ pub struct MovableSocket<S> {
     socket: Option<S>,
     /// Filters the client's first TLS records, until no further `ClientHello` can arrive.
     first: Option<Box<ClientHelloFilter>>,
+    /// Set after a handshake to which a revocation list applies.
+    pub(crate) revocable: Option<Revocable>,
 }
 
 impl<S: Socket> MovableSocket<S> {
@@ -58,6 +60,7 @@ impl<S: Socket> MovableSocket<S> {
         Self {
             socket: Some(socket),
             first: None,
+            revocable: None,
         }
     }
 
@@ -66,6 +69,7 @@ impl<S: Socket> MovableSocket<S> {
         Self {
             socket: Some(socket),
             first: Some(Box::default()),
+            revocable: None,
         }
     }
 
@@ -88,7 +92,10 @@ impl<S: Socket> MovableSocket<S> {
         }
     }
 
-    fn socket(&mut self) -> io::Result<Pin<&mut S>> {
+    fn socket(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut S>> {
+        if let Some(revocable) = &mut self.revocable {
+            revocable.check(cx)?;
+        }
         let socket = self.socket.as_mut().map(Pin::new);
         socket.ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
@@ -100,7 +107,7 @@ impl<S: Socket> AsyncRead for MovableSocket<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { socket, first } = &mut *self;
+        let Self { socket, first, .. } = &mut *self;
         if let (Some(records), Some(socket)) = (first.as_mut(), socket) {
             let read = records.poll_read(socket, cx, buffer);
             if records.is_done() {
@@ -108,7 +115,7 @@ impl<S: Socket> AsyncRead for MovableSocket<S> {
             }
             return read;
         }
-        self.socket()?.poll_read(cx, buffer)
+        self.socket(cx)?.poll_read(cx, buffer)
     }
 }
 
@@ -118,7 +125,7 @@ impl<S: Socket> AsyncWrite for MovableSocket<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.socket()?.poll_write(cx, bytes)
+        self.socket(cx)?.poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -126,7 +133,7 @@ impl<S: Socket> AsyncWrite for MovableSocket<S> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.socket()?.poll_write_vectored(cx, slices)
+        self.socket(cx)?.poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -134,10 +141,10 @@ impl<S: Socket> AsyncWrite for MovableSocket<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket()?.poll_flush(cx)
+        self.socket(cx)?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket()?.poll_shutdown(cx)
+        self.socket(cx)?.poll_shutdown(cx)
     }
 }

@@ -8,7 +8,7 @@ use super::{
     source::FlagFile,
     suites::Suites,
     thread::HandshakeThreads,
-    x509::Certificate,
+    x509::{Certificate, Purpose},
 };
 use rustls::pki_types::ServerName;
 use std::{
@@ -59,6 +59,12 @@ impl HandshakeError {
     }
 }
 
+/// Whether TLS itself has ended a connection, in its handshake or afterwards.
+pub fn is_refusal(error: &io::Error) -> bool {
+    let error = HandshakeError::find(error).map_or(error, |it| &it.error);
+    error.get_ref().is_some_and(|it| it.is::<rustls::Error>())
+}
+
 /// Opens TLS connections.
 pub struct TlsDialer {
     /// Whether to skip ALPN, so that the server speaks HTTP/1.
@@ -105,6 +111,11 @@ impl TlsDialer {
             from: self.from,
             ..Self::new(self.reloader.clone())
         }
+    }
+
+    /// Whether a server needs a certificate from a CA file, which a stranger can't get.
+    pub fn has_authorities(&self) -> bool {
+        self.reloader.check_soon().has_authorities()
     }
 
     /// Connects from this local address, if one is given.
@@ -205,13 +216,17 @@ async fn handshake<S: Socket>(
         let why = format!("{host:?} is not a valid host name for TLS");
         io::Error::new(io::ErrorKind::InvalidInput, why)
     })?;
-    let mut config = reloader.current().await.outgoing();
+    let state = reloader.current().await;
+    let mut config = state.outgoing();
     if is_http1 {
         Arc::make_mut(&mut config).alpn_protocols.clear();
     }
     let connected = TlsConnector::from(config).connect(host, MovableSocket::to_server(socket));
-    connected.await.map_err(|error| {
+    let mut stream = connected.await.map_err(|error| {
         let authority = authority.to_owned();
         io::Error::new(error.kind(), HandshakeError { authority, error })
-    })
+    })?;
+    let verified = state.verified(stream.get_ref().1.peer_certificates(), Purpose::Server);
+    stream.get_mut().0.revocable = verified.map(|it| reloader.connections().add(it));
+    Ok(stream)
 }

@@ -1,7 +1,7 @@
 //! Values that are parsed from files, and parsed again when the files change.
 //!
 //! Files aren't watched; they are checked whenever their value is needed. This works on every file
-//! system and through symbolic links, and costs nothing while there are no connections.
+//! system and through symbolic links.
 
 use super::source::FlagFile;
 use anyhow::anyhow;
@@ -86,7 +86,12 @@ impl<T> ReloadableFiles<T> {
         &self.value
     }
 
-    /// Checks the files and returns whether the value has changed. If a file is invalid, the last
+    /// Whether the files were invalid at the last check.
+    pub fn is_broken(&self) -> bool {
+        self.seen.error.is_some()
+    }
+
+    /// Checks the files and returns whether the value or [`Self::is_broken`] has changed. If a file is invalid, the last
     /// valid value stays, and the error is logged once.
     pub fn reload(&mut self) -> bool {
         let mut seen = LastRead::stamped(&self.sources);
@@ -111,13 +116,16 @@ impl<T> ReloadableFiles<T> {
             match &seen.error {
                 Some(error) => tracing::warn!(
                     error,
-                    "TLS file can't be used; new connections use its previous contents"
+                    "TLS file can't be used; new connections use its previous contents, or are refused if it is a revocation list"
                 ),
                 None => tracing::info!(files = ?self.named(), "TLS files are valid again"),
             }
         }
+        let was_broken = self.is_broken();
         self.seen = seen;
-        let Ok(Some(value)) = made else { return false };
+        let Ok(Some(value)) = made else {
+            return was_broken != self.is_broken();
+        };
         tracing::info!(files = ?self.named(), "TLS files reloaded; new connections use them");
         self.value = Arc::new(value);
         true
@@ -194,7 +202,7 @@ mod tests {
             assert_eq!(**fresh.value(), [b'a', byte]);
         }
         fs::write(&paths[0], "").unwrap();
-        assert!(!fresh.reload());
+        assert!(fresh.reload() && fresh.is_broken());
         assert!(fresh.seen.error.as_ref().unwrap().ends_with("is empty"));
         fs::remove_file(&paths[0]).unwrap();
         assert!(!fresh.reload());

@@ -1,10 +1,11 @@
 //! Provides the current TLS configuration for each handshake, and reloads changed files.
 //!
 //! A dedicated thread checks the files. If the file system doesn't respond, a handshake is
-//! therefore delayed only briefly, and no other work is blocked. The thread sleeps while there are
-//! no handshakes and no scrapes.
+//! therefore delayed only briefly, and no other work is blocked. Unless there is a revocation
+//! list, the thread sleeps while there are no handshakes and no scrapes.
 
 use super::{
+    connections::Connections,
     settings::Settings,
     state::{Files, HandshakeConfig},
     suites::Suites,
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use std::{
     sync::{
         Arc,
-        mpsc::{Receiver, SyncSender, sync_channel},
+        mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
     thread,
     time::{Duration, Instant},
@@ -26,6 +27,8 @@ use tokio::{sync::oneshot, time::timeout};
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of handshakes that wait for a check. One check serves all of them.
 const WAITING_MAX: usize = 1024;
+/// A new revocation list applies to open connections within this time.
+const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS files and configuration for clients or for members.
 pub struct TlsReloader {
@@ -36,6 +39,7 @@ pub struct TlsReloader {
 
 struct ReloaderState {
     newest: Mutex<Arc<HandshakeConfig>>,
+    connections: Connections,
     /// When the check in progress started.
     busy_since: Mutex<Option<Instant>>,
 }
@@ -55,6 +59,7 @@ impl TlsReloader {
         let state = files.state();
         let shared = Arc::new(ReloaderState {
             newest: Mutex::new(Arc::new(state)),
+            connections: Connections::default(),
             busy_since: Mutex::new(None),
         });
         let mut requests = None;
@@ -68,6 +73,11 @@ impl TlsReloader {
             requests = Some(sender);
         }
         Ok(Self { shared, requests })
+    }
+
+    /// The open connections that a revocation list can end.
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.shared.connections
     }
 
     /// Requests a check of the files, and returns the current configuration without waiting for it.
@@ -100,10 +110,17 @@ fn reload(mut files: Files, receiver: &Receiver<oneshot::Sender<()>>, shared: &R
     // Generating the first random bytes in a process takes 100 ms. Generate them here, so that this
     // delay doesn't block the thread of the first handshake.
     let _ = aws_lc_rs::rand::fill(&mut [0]);
-    while let Ok(first) = receiver.recv() {
+    let pause = files
+        .revoked()
+        .map_or(Duration::MAX, |_| REVOCATION_INTERVAL);
+    loop {
+        let first = match receiver.recv_timeout(pause) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            first => first.ok(),
+        };
         *shared.busy_since.lock() = Some(Instant::now());
         let others = receiver.try_iter().take(WAITING_MAX);
-        let waiting: Vec<_> = std::iter::once(first).chain(others).collect();
+        let waiting: Vec<_> = first.into_iter().chain(others).collect();
         if files.reload() {
             let state = Arc::new(files.state());
             *shared.newest.lock() = state;
@@ -112,6 +129,9 @@ fn reload(mut files: Files, receiver: &Receiver<oneshot::Sender<()>>, shared: &R
         for done in waiting {
             // Sending fails if the handshake has stopped waiting.
             let _ = done.send(());
+        }
+        if let Some(list) = files.revoked() {
+            shared.connections.revoke(list);
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use super::{
     bundle::Bundle,
+    connections::Verified,
     groups::has_preferred,
     identity::identity,
     reloadable::ReloadableFiles,
@@ -13,12 +14,13 @@ use super::{
     source::FlagFile,
     suites::Suites,
     verifiers::{ClientVerifier, RestoreMessages, ServerVerifier, Trust},
-    x509::Certificate,
+    x509::{Certificate, Purpose},
 };
 use rustls::{
     ClientConfig, ServerConfig,
     client::Resumption,
     crypto::CryptoProvider,
+    pki_types::{CertificateDer, UnixTime},
     server::{ClientHello, NoClientAuth, NoServerSessionStorage, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -76,6 +78,11 @@ impl Files {
         self.server_cert.is_some() || self.client_cert.is_some() || self.authorities.is_some()
     }
 
+    /// The last valid revocation list, if there is such a file.
+    pub fn revoked(&self) -> Option<&Arc<Revoked>> {
+        self.revoked.as_ref().map(ReloadableFiles::value)
+    }
+
     /// Checks all files, and returns whether any value has changed.
     pub fn reload(&mut self) -> bool {
         let reloaded = [
@@ -107,7 +114,11 @@ impl Files {
             settings: self.settings.clone(),
             suites: self.suites.clone(),
             authorities: self.authorities.as_ref().map(|file| file.value().clone()),
-            revoked: self.revoked.as_ref().map(|file| file.value().clone()),
+            revoked: self.revoked().cloned(),
+            lacks_list: self
+                .revoked
+                .as_ref()
+                .is_some_and(ReloadableFiles::is_broken),
             client_cert: client_cert.or(server_cert.clone()),
             server_cert,
             incoming: None,
@@ -129,6 +140,7 @@ pub struct HandshakeConfig {
     suites: Suites,
     authorities: Option<Arc<Bundle>>,
     revoked: Option<Arc<Revoked>>,
+    lacks_list: bool,
     /// The certificate for incoming connections.
     server_cert: Option<Arc<CertifiedKey>>,
     /// The certificate for outgoing connections.
@@ -200,11 +212,32 @@ impl HandshakeConfig {
         ends.into_iter().min()
     }
 
-    fn trust(&self, revoked: Option<Arc<Revoked>>) -> Trust {
+    /// Describes a handshake that has just verified `chain`; `None` unless a list can revoke it.
+    pub fn verified(
+        &self,
+        chain: Option<&[CertificateDer<'static>]>,
+        purpose: Purpose,
+    ) -> Option<Verified> {
+        let is_revocable = self.revoked.is_some() && !self.settings.skips_verify;
+        Some(Verified {
+            chain: chain.filter(|_| is_revocable)?.to_vec(),
+            purpose,
+            trust: self.trust(),
+            time: UnixTime::now(),
+        })
+    }
+
+    /// Whether servers need a certificate from a CA file.
+    pub fn has_authorities(&self) -> bool {
+        self.authorities.is_some() && !self.settings.skips_verify
+    }
+
+    fn trust(&self) -> Trust {
         Trust {
             bundle: self.authorities.clone().unwrap_or_else(Bundle::of_system),
             allowed: self.settings.allowed.clone(),
-            revoked,
+            revoked: self.revoked.clone(),
+            lacks_list: self.lacks_list,
             provider: self.suites.provider.clone(),
         }
     }
@@ -217,7 +250,7 @@ impl HandshakeConfig {
         let server_cert = self.server_cert.clone()?;
         let rules: Arc<dyn ClientCertVerifier> = if self.settings.client_cert_auth {
             Arc::new(ClientVerifier {
-                trust: self.trust(self.revoked.clone()),
+                trust: self.trust(),
                 sent,
             })
         } else {
@@ -238,8 +271,8 @@ impl HandshakeConfig {
 
     fn make_outgoing(&self) -> ClientConfig {
         let rules = ServerVerifier {
-            // As in etcd, the revocation list applies only to incoming connections.
-            trust: (!self.settings.skips_verify).then(|| self.trust(None)),
+            // The revocation list applies, because the leader dials the members that get its data.
+            trust: (!self.settings.skips_verify).then(|| self.trust()),
             provider: self.suites.provider.clone(),
         };
         let config = ClientConfig::builder_with_provider(self.suites.provider.clone())

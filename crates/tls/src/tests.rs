@@ -294,10 +294,16 @@ async fn reloaded_files_apply_to_the_next_handshake() {
 
     fs::write(&revoked, pki.authority.revoke(&[7, 300])).unwrap();
     assert!(call(&caller, &called).await.is_err());
-    // An invalid revocation list or bundle leaves the last valid one in force.
+    assert!(call(&called, &caller).await.is_err());
+    // An unreadable list admits nobody.
+    fs::write(&revoked, pki.authority.revoke(&[7])).unwrap();
+    assert!(call(&caller, &called).await.is_ok());
     fs::write(&revoked, "nonsense").unwrap();
     assert!(call(&caller, &called).await.is_err());
+    fs::remove_file(&revoked).unwrap();
+    assert!(call(&caller, &called).await.is_err());
     fs::write(&revoked, pki.authority.revoke(&[7])).unwrap();
+    // An invalid bundle leaves the last valid one in force.
     fs::write(&pki.bundle, "nonsense").unwrap();
     assert!(call(&caller, &called).await.is_ok());
 

@@ -56,18 +56,24 @@ pub struct Trust {
     pub allowed: Allowed,
     /// The revocation list.
     pub revoked: Option<Arc<Revoked>>,
+    /// Whether the list's file is unusable now, so that any certificate may be revoked.
+    pub lacks_list: bool,
     /// Supported signature algorithms.
     pub provider: Arc<CryptoProvider>,
 }
 
 impl Trust {
-    fn verify(
+    /// Verifies a certificate, which has come with `others`.
+    pub fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         purpose: Purpose,
         time: UnixTime,
     ) -> Result<(), Error> {
+        if self.lacks_list {
+            return Err(CertificateError::UnknownRevocationStatus.into());
+        }
         let leaf = read(certificate)?;
         let intermediates: Vec<Certificate<'_>> =
             others.iter().map(read).collect::<Result<_, _>>()?;
@@ -132,7 +138,7 @@ fn tls13_signature(
     signed: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let key = SubjectPublicKeyInfoDer::from(read(certificate)?.key.encoded);
+    let key = SubjectPublicKeyInfoDer::from(read(certificate)?.key.encoded());
     verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
 }
 

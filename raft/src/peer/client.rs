@@ -121,6 +121,11 @@ impl GrpcTransport {
         }
     }
 
+    /// Opens the connections.
+    pub fn dial(&self) -> &dyn Dial {
+        &*self.dial
+    }
+
     /// A connection to any gRPC server that listens at `urls`. It runs on the runtime of the caller.
     /// If it receives nothing for the timeout, it is closed, and opened again when it is needed.
     pub fn connection(&self, urls: &[String]) -> Channel {

@@ -149,6 +149,10 @@ type Header = Option<pb::ResponseHeader>;
 /// Proposes a change of users or roles, if it fits into the memory. The caller's permission is
 /// checked when the change is applied.
 async fn change(services: &Services, actor: &Actor, change: Change) -> Result<Header, ApiError> {
+    if actor.credentials().is_some_and(|it| it.token().is_some()) {
+        // Only this member checks the token, so it must know the last change of a password.
+        services.reader.read_index().await?;
+    }
     let growth = services.member.node.reads().view().auth().growth(&change);
     let _growing = match (growth, actor) {
         // The member creates the user `root` before it serves, so nobody could make room for it.
@@ -298,9 +302,11 @@ async fn login(
                 let started = Instant::now();
                 let view = services.member.node.reads().view();
                 let user = view.auth().user(&name);
-                let signed = match user.is_some_and(|user| user.password_index == password_index) {
-                    true => jwt.sign(&name, view.auth().revision()).map_err(Into::into),
-                    false => Err(ApiError::AuthFailed),
+                let signed = match user.filter(|user| user.password_index == password_index) {
+                    Some(user) => jwt
+                        .sign(&name, view.auth().revision(), &user.password_hash)
+                        .map_err(Into::into),
+                    None => Err(ApiError::AuthFailed),
                 };
                 let kind = RequestKind::Authenticate;
                 let signed = record_duration(&services.member, kind, started, signed);

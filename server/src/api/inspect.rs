@@ -152,19 +152,18 @@ async fn count(services: &Services) -> Result<pb::UsageResponse, ApiError> {
 
 async fn report(
     services: Arc<Services>,
-    actor: Actor,
+    _: Actor,
     request: pb::ReportRequest,
 ) -> Result<pb::ReportResponse, Status> {
-    if request.details && actor.is_view_only() {
-        return Err(ApiError::PermissionDenied.into());
-    }
+    let mut refusals = Vec::new();
     let mut diagnosis = None;
     if request.diagnose {
         let usage = counts(&services, request.recount).await?;
         services.prober.probe_all().await;
         let before = on_reader(&services, |it| Ok(observe(it))).await?;
         let traffic = services.member.traffic.observe();
-        tokio::time::sleep(OBSERVATION_PERIOD).await;
+        let observed = tokio::time::sleep(OBSERVATION_PERIOD);
+        ((), refusals) = tokio::join!(observed, services.prober.tls_refusals(OBSERVATION_PERIOD));
         diagnosis = Some((
             usage,
             before,
@@ -185,6 +184,7 @@ async fn report(
                 stored: &StoredData::read(view, usage)?,
                 clients: &member.history.recent(usage.clients.clone()),
                 traffic,
+                tls_refusals: &refusals,
             });
         }
         now.report.summary = Summary::new(slice::from_ref(&now), Vec::new()).lines();
@@ -290,8 +290,7 @@ async fn session(
     Ok(pb::SessionResponse {
         user: actor.proposal_identity(|| member.node.reads().view())?.0,
         is_admin: member.check_permission(&actor, |it| it.admin()).is_ok(),
-        console_writes: member.config.sternpost_console == ConsoleMode::Write
-            && !actor.is_view_only(),
+        console_writes: member.config.sternpost_console == ConsoleMode::Write,
     })
 }
 

@@ -34,7 +34,7 @@ mod txn;
 mod validate;
 mod watch;
 
-pub use root_password::RootPassword;
+pub use root_password::{RootPassword, check_no_password_is_ignored};
 
 use crate::{rpc::Router, services::Services};
 use generated::{

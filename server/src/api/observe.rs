@@ -4,7 +4,7 @@ use super::{
     in_process_client::{Changes, InProcessClient},
     lock_queue::{Queue, is_delete},
 };
-use crate::rpc::ReplyStream;
+use crate::{error::ApiError, rpc::ReplyStream};
 use bytes::Bytes;
 use futures_util::stream;
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use sternpost_proto::{etcdserverpb as etcd, mvccpb, v3electionpb as pb};
 use tonic::Status;
 
 /// The stream of leaders and their values. As in etcd, it ends without an error when it can't
-/// continue.
+/// continue, unless the caller's credentials are revoked.
 pub fn answers(caller: InProcessClient, queue: Queue) -> ReplyStream<pb::LeaderResponse> {
     let observer = Observer {
         caller,
@@ -21,8 +21,11 @@ pub fn answers(caller: InProcessClient, queue: Queue) -> ReplyStream<pb::LeaderR
         pending: VecDeque::new(),
     };
     let responses = stream::unfold(observer, |mut observer| async move {
-        let next = observer.next().await.ok()??;
-        Some((Ok(next.into()), observer))
+        let next = match observer.next().await {
+            Err(status) if ApiError::CredentialsRevoked.is(&status) => Err(status),
+            next => Ok(next.ok()??.into()),
+        };
+        Some((next, observer))
     });
     Box::pin(responses)
 }

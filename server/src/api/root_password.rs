@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::anyhow;
 use bytes::Bytes;
-use std::{sync::Arc, time::Duration};
+use std::{env, io, sync::Arc, time::Duration};
 use sternpost_auth::{Credentials, Passwords, RawCredential};
 use sternpost_config::Config;
 use sternpost_proto::etcdserverpb as pb;
@@ -156,6 +156,20 @@ impl RootPassword {
                 .await
                 .map(drop),
         }
+    }
+}
+
+/// Fails if a variable of Bitnami's image asks for a root password, and authentication is off.
+pub fn check_no_password_is_ignored(services: &Services) -> io::Result<()> {
+    let is_set = |name: &&str| env::var_os(name).is_some_and(|it| !it.is_empty());
+    let asked = ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"]
+        .into_iter()
+        .find(is_set);
+    match asked.filter(|_| !services.member.node.reads().view().auth().is_enabled()) {
+        None => Ok(()),
+        Some(name) => Err(io::Error::other(format!(
+            "{name} is set, but authentication is off: enable it with --sternpost-root-password-file (in the chart: auth.rbac.create), or remove the variable"
+        ))),
     }
 }
 

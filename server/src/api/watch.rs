@@ -90,6 +90,7 @@ pub fn status_of(ended: Ended<Status>) -> Status {
     match ended {
         Ended::Server(End::NoLeader) => ApiError::NoLeader.into(),
         Ended::Server(End::Stopped) => ApiError::Stopped.into(),
+        Ended::Server(End::Revoked) => ApiError::CredentialsRevoked.into(),
         Ended::Server(End::Fault) => crate::error::storage_fault().into(),
         Ended::Requests(status) => status,
     }

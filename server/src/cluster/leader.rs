@@ -72,6 +72,11 @@ impl LeaderLink {
         timeout_at(deadline, call).await.ok()?.ok()
     }
 
+    /// Opens new connections to members.
+    pub fn dial(&self) -> &dyn sternpost_raft::peer::Dial {
+        self.transport.dial()
+    }
+
     /// Records the addresses from which a member calls.
     pub fn note_addresses(&self, id: u64, addresses: Vec<SocketAddr>) {
         self.transport.note_addresses(self.caller(id), addresses);

@@ -13,6 +13,7 @@
 //! - `backup_duty` decides which member takes the cluster's backups.
 //! - `publish` writes this member's name and client URLs to the member list. `version` sets the
 //!   cluster version. `timeline` prepares the timelines that `publish` proposes.
+//! - `handshakes` tells the doctor which members would refuse a new connection.
 //! - `breaks` raises the revision and the term after a restore or a rollback.
 //! - `feature_level` turns on new log commands once all members support them.
 //! - `mixed` has the server's part while other members may run etcd.
@@ -28,6 +29,7 @@ mod dial;
 mod digests;
 mod feature_level;
 mod follow;
+mod handshakes;
 mod introduce;
 mod lag;
 mod leader;

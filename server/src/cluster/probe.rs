@@ -90,7 +90,7 @@ pub struct Prober {
     pub states: PeerStates,
     backup_duty: Arc<BackupDuty>,
     mismatch: Arc<DigestMismatch>,
-    leader_link: Arc<LeaderLink>,
+    pub(super) leader_link: Arc<LeaderLink>,
     links: Mutex<BTreeMap<u64, Link>>,
     /// Notified when the member list or a peer URL has changed.
     changed: Notify,

@@ -8,7 +8,6 @@ use super::{errors, translator::Translator};
 use crate::{
     actor::Connection,
     http::{OriginPolicy, reply},
-    member::Member,
     rpc::RpcServer,
     services::Services,
 };
@@ -22,12 +21,8 @@ use tonic::Status;
 /// The console of a member.
 pub struct Console {
     translator: Translator,
-    /// Has only the methods that change nothing.
-    viewer: Translator,
-    member: Arc<Member>,
     hosts: OriginPolicy,
-    /// Whether calls need a client certificate. Without this requirement, a client could bypass the
-    /// certificate check by opening the console at a plaintext metrics URL.
+    /// Whether calls need a client certificate. That includes client URLs without TLS.
     needs_certificate: bool,
 }
 
@@ -36,37 +31,17 @@ impl Console {
     pub fn new(calls: &Arc<RpcServer>, services: &Services) -> Option<Arc<Self>> {
         let config = &services.member.config;
         (config.sternpost_console != ConsoleMode::Off).then(|| {
-            let translator = |mode| {
-                let mut translator =
-                    Translator::new(calls.clone(), services, &console::routes(mode));
-                translator.ignores_certificates = false;
-                translator
-            };
+            let routes = console::routes(config.sternpost_console);
+            let mut translator = Translator::new(calls.clone(), services, &routes);
+            translator.ignores_certificates = false;
             let needs_certificate =
                 config.client_cert_auth || !config.trusted_ca_file.as_os_str().is_empty();
             Arc::new(Self {
-                translator: translator(config.sternpost_console),
-                viewer: translator(ConsoleMode::Read),
-                member: services.member.clone(),
+                translator,
                 hosts: OriginPolicy::new(config),
                 needs_certificate,
             })
         })
-    }
-
-    /// Like [`Self::answer`], at a metrics URL. Operators open these URLs to more hosts than the
-    /// client URLs, so a caller that needs neither a login nor a certificate can only view.
-    pub async fn answer_at_metrics_url(
-        &self,
-        request: Request<Body>,
-        connection: &Connection,
-    ) -> Response<Body> {
-        let needs_login = self.member.node.reads().view().auth().is_enabled();
-        let connection = Connection {
-            is_view_only: !needs_login && !self.needs_certificate,
-            ..connection.clone()
-        };
-        self.answer(request, &connection).await
     }
 
     /// Answers a request whose path begins with `/console`.
@@ -88,8 +63,6 @@ impl Console {
             deny("the header Sternpost-Console is missing")
         } else if self.needs_certificate && connection.certificate.is_none() {
             deny("this server requires a client certificate: open the console at an https URL")
-        } else if connection.is_view_only {
-            self.viewer.answer(request, connection).await
         } else {
             self.translator.answer(request, connection).await
         };

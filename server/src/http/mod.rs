@@ -94,11 +94,7 @@ impl Pages {
         if let Some(console) = &self.console
             && request.uri().path().starts_with("/console")
         {
-            // Only client URLs have an origin policy.
-            return match self.policy {
-                Some(_) => console.answer(request, connection).await,
-                None => console.answer_at_metrics_url(request, connection).await,
-            };
+            return console.answer(request, connection).await;
         }
         let Some(path) = Path::of(request.uri()) else {
             return reply::bad_request();

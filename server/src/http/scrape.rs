@@ -122,8 +122,9 @@ fn update_gauges(services: &Services) {
     server.prefix_quotas.reset();
     for (rule, used) in view.limits().quotas() {
         let percent = used.saturating_mul(100).checked_div(rule.limit);
-        let labels = [&escape(&rule.prefix), kind_name(rule.kind())];
-        // A warning and an enforced quota have the same labels.
+        let prefix = member.config.sternpost_usage.then(|| escape(&rule.prefix));
+        let labels = [&prefix.unwrap_or_default(), kind_name(rule.kind())];
+        // Several rules may have the same labels.
         let gauge = server.prefix_quotas.with_label_values(&labels);
         gauge.set(gauge.get().max(signed(percent.unwrap_or(100))));
     }

@@ -333,7 +333,7 @@ async fn prepare(
     services: &Arc<Services>,
     supervisor: Option<&Supervisor>,
     root_password: Option<RootPassword>,
-) {
+) -> io::Result<()> {
     services.wait_published().await;
     if let Some(supervisor) = supervisor {
         supervisor.readiness.granted().await;
@@ -342,9 +342,11 @@ async fn prepare(
         password.enable_authentication(services).await;
         services.spawn(password.reconcile(services.clone()));
     }
+    crate::api::check_no_password_is_ignored(services)?;
     if let Some(supervisor) = supervisor {
         supervisor.readiness.set_serving();
     }
+    Ok(())
 }
 
 async fn run_member(
@@ -372,14 +374,20 @@ async fn run_member(
     }
     report::serving(member, &sockets.peer, &sockets.metrics);
     for listener in &mut sockets.peer {
-        listener.protocols.plain_until = supervisor.map(|it| it.service.plaintext_ended.clone());
+        listener.protocols.rollout = supervisor.map(|it| it.service.plaintext.clone());
     }
     peers.listen_with_callbacks(sockets.peer, handlers.peer.clone(), &services.callbacks)?;
     for listener in sockets.metrics {
         transport.listen(listener, handlers.metrics.clone(), ListenerClass::Probes)?;
     }
     let why = tokio::select! {
-        () = prepare(&services, supervisor, root_password) => None,
+        prepared = prepare(&services, supervisor, root_password) => match prepared {
+            Ok(()) => None,
+            Err(why) => {
+                close(&services, transport, peers, None).await;
+                return Err(why);
+            }
+        },
         why = ended(member, supervisor, &mut signals) => Some(why),
         never = startup::report_progress(member) => never,
     };
@@ -391,11 +399,8 @@ async fn run_member(
                 transport.listen(listener, handlers.client.clone(), ListenerClass::Clients)?;
             }
             for listener in sockets.client_http {
-                transport.listen(
-                    listener,
-                    handlers.client_http.clone(),
-                    ListenerClass::Clients,
-                )?;
+                let pages = handlers.client_http.clone();
+                transport.listen(listener, pages, ListenerClass::Clients)?;
             }
             notify::ready();
             ended(member, supervisor, &mut signals).await

@@ -110,10 +110,7 @@ impl ListenerServices {
             ),
             client: ListenerService::new(Some(calls.clone()), (!split).then(pages)),
             client_http: ListenerService::new(None, Some(pages())),
-            metrics: ListenerService::new(
-                None,
-                Some(Pages::metrics(services).with_console(console)),
-            ),
+            metrics: ListenerService::new(None, Some(Pages::metrics(services))),
         }
     }
 }

@@ -190,7 +190,7 @@ impl PeerListeners {
         for mut listener in listeners {
             let own = listener.protocols.clone();
             protocols.plain |= own.plain;
-            protocols.plain_until = own.plain_until;
+            protocols.rollout = own.rollout;
             protocols.tls = protocols.tls.or(own.tls);
             listener.protocols.callbacks = Some(callbacks.clone());
             self.listen(listener, service.clone())?;

@@ -14,6 +14,7 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
+use sternpost_autojoin::Plaintext;
 use sternpost_config::{Config, Scheme, Url};
 use sternpost_tls::{MovableSocket, TlsAcceptor};
 use tokio::{
@@ -21,7 +22,6 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 use tokio_rustls::server::TlsStream;
-use tokio_util::sync::CancellationToken;
 
 /// How many connections the kernel queues until they are accepted.
 const BACKLOG: i32 = 4096;
@@ -40,8 +40,8 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 pub struct Protocols {
     /// Plaintext, without TLS.
     pub plain: bool,
-    /// Plaintext besides TLS until this token is cancelled, which also closes those connections.
-    pub plain_until: Option<CancellationToken>,
+    /// Plaintext besides TLS for a while. Its end also closes those connections.
+    pub rollout: Option<Plaintext>,
     /// TLS, with the acceptor for its handshakes.
     pub tls: Option<Arc<TlsAcceptor>>,
     /// The callbacks of other members, which are handed over instead of being served.

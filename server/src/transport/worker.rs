@@ -215,7 +215,7 @@ async fn serve_all(
             let Some(socket) = unless_callback(socket, callbacks, &stops).await else {
                 return;
             };
-            let plain_until = protocols.plain_until.filter(|it| !it.is_cancelled());
+            let plain_until = protocols.rollout.and_then(|it| it.until());
             let may_be_plain = protocols.plain || plain_until.is_some();
             let opened = match protocols.tls {
                 None if protocols.plain => plain(socket, remote),

@@ -272,8 +272,8 @@ impl Delivery {
         Ok(id)
     }
 
-    /// If users or roles have changed in `view`, cancels the watches that are no longer permitted.
-    /// The check itself uses the newest state (`newest`) and not `view`, because a watch may have
+    /// If users or roles have changed in `view`, cancels the watches that are no longer permitted,
+    /// and ends the streams whose credentials are revoked. The check itself uses the newest state (`newest`) and not `view`, because a watch may have
     /// been created under permissions that are newer than `view`.
     pub fn check_permissions(&mut self, view: &ReadView, newest: impl FnOnce() -> Arc<ReadView>) {
         if auth_state(view) <= self.permitted_at {
@@ -288,6 +288,10 @@ impl Delivery {
         };
         let refused: Vec<_> = self.registry.watches().filter_map(refused).collect();
         for (session, watch_id, refusal) in refused {
+            if refusal == ApiError::CredentialsRevoked {
+                self.sessions[session as usize].end(End::Revoked);
+                continue;
+            }
             let revision = self.delivered(self.sessions[session as usize].watches[&watch_id]);
             self.remove_watch(session, watch_id);
             let notice = Notice {

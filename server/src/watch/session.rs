@@ -18,6 +18,8 @@ pub enum End {
     NoLeader,
     /// This member is shutting down.
     Stopped,
+    /// The client's password has changed, or its user was deleted.
+    Revoked,
     /// The history can't be read.
     Fault,
 }

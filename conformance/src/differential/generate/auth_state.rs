@@ -1,7 +1,7 @@
 //! Users, roles and permissions of a run, derived from the responses so far.
 
 use crate::differential::users::AuthRequest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use sternpost_proto::authpb::Permission;
 
 /// The known users and permissions.
@@ -16,6 +16,8 @@ pub struct AuthState {
     pub off_since: usize,
     /// The current password of each user.
     pub passwords: BTreeMap<String, String>,
+    /// The users that have lost their password since their last login.
+    pub revoked: BTreeSet<String>,
     /// Permissions granted so far, with their role.
     pub granted: Vec<(String, Permission)>,
 }
@@ -35,10 +37,12 @@ impl AuthState {
                 self.passwords.insert(request.name.clone(), password);
             }
             AuthRequest::ChangePassword(request) => {
+                self.revoked.insert(request.name.clone());
                 let password = request.password.clone();
                 self.passwords.insert(request.name.clone(), password);
             }
             AuthRequest::UserDelete(request) => {
+                self.revoked.insert(request.name.clone());
                 self.passwords.remove(&request.name);
             }
             AuthRequest::RoleDelete(request) => {

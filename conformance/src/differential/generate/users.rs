@@ -87,7 +87,8 @@ impl Generator {
         match self.rng.random_range(0..100) {
             0..45 => CallerIdentity::InitialConnection,
             45..70 if certified => CallerIdentity::Certificate(user),
-            45..90 => CallerIdentity::Token(user),
+            // Unlike etcd, Sternpost refuses all calls with a revoked JWT.
+            45..90 if !(certified && users.revoked.contains(&user)) => CallerIdentity::Token(user),
             90..95 => CallerIdentity::Anonymous,
             _ => CallerIdentity::InvalidToken,
         }
@@ -243,6 +244,11 @@ impl Generator {
 
     /// Records a response that was the same on both servers.
     pub(super) fn observe_users(&mut self, op: &Op, reply: &Reply) {
+        if let (Op::Authenticate(login), Reply::Authenticate(_), Some(users)) =
+            (op, reply, &mut self.users)
+        {
+            users.revoked.remove(&login.name);
+        }
         let (Op::Users(auth_op), Reply::Users(_)) = (op, reply) else {
             return;
         };

@@ -103,7 +103,9 @@ async fn ca_rotation_fails_no_request() {
         .without_fsync()
         .secured(&security);
     let target = plan.start();
-    let old_connection = target.client().await;
+    let spared = now.authority.issue(&Subject::client("never revoked"));
+    let spared = Credentials::secured(&[now.authority.certificate()], Some(&spared));
+    let old_connection = Client::connect_with(target.endpoint(), &spared).await;
     let load = Arc::new(Load::default());
     load.present(first).await;
     let mut clients = JoinSet::new();

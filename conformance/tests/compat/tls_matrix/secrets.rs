@@ -61,7 +61,7 @@ fn no_log_contains_a_key_or_a_password() {
         format!("--discovery-password={PASSWORD}"),
     ];
     let security = Security::by(&files, flags, Credentials::accept_any_server(None));
-    let variables = vec![("ETCD_ROOT_PASSWORD".to_owned(), PathBuf::from(PASSWORD))];
+    let variables = vec![("ETCD_USER_PASSWORD".to_owned(), PathBuf::from(PASSWORD))];
     let plan = Plan::new(Kind::Sternpost).environment(variables);
     let mut target = plan.without_fsync().secured(&security).start();
     files.write("server.key", &joined);

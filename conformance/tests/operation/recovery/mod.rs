@@ -10,6 +10,7 @@ mod directories;
 mod disasters;
 mod forks;
 mod hosts;
+mod joining;
 mod jump;
 mod operator;
 mod page;

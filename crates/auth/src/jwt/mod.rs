@@ -8,6 +8,7 @@ mod keys;
 
 use crate::error::AuthError;
 use anyhow::{Context as _, anyhow};
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::{
     Engine as _, alphabet,
     engine::{GeneralPurpose, GeneralPurposeConfig},
@@ -22,6 +23,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use sternpost_config::JwtOptions;
+use sternpost_storage::AuthStore;
 
 /// URL-safe base64 without padding. Like Go, it ignores unused trailing bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -39,6 +41,8 @@ pub struct Claims {
     pub user: Arc<str>,
     /// The auth revision at which the token was issued.
     pub revision: u64,
+    /// The [`password_id`] at that time. Tokens from etcd have none.
+    password_id: Option<Arc<str>>,
     /// The token is valid before this Unix time, in seconds. `None` means that it never expires.
     expires: Option<i64>,
     /// The token is valid from this Unix time on.
@@ -52,6 +56,11 @@ pub struct Jwt {
     keys: Keys,
     ttl: Duration,
     verified: VerifiedTokens<Claims>,
+}
+
+/// Names a password without revealing anything about it, because its hash has a random salt.
+fn password_id(hash: &[u8]) -> String {
+    BASE64.encode(&digest(&SHA256, hash).as_ref()[..12])
 }
 
 fn now_secs() -> i64 {
@@ -86,12 +95,13 @@ impl Jwt {
         })
     }
 
-    /// Issues a token for a user who has logged in.
-    pub fn sign(&self, user: &str, revision: u64) -> Result<String, AuthError> {
+    /// Issues a token for a user who has logged in with the password that has this hash.
+    pub fn sign(&self, user: &str, revision: u64, hash: &[u8]) -> Result<String, AuthError> {
         let ttl = i64::try_from(self.ttl.as_secs()).unwrap_or(i64::MAX);
         let header = json!({ "alg": self.method, "typ": "JWT" });
         let claims = json!({
             "exp": now_secs().saturating_add(ttl),
+            "password_id": password_id(hash),
             "revision": revision,
             "username": user,
         });
@@ -154,10 +164,25 @@ fn decode(part: &str) -> Option<Map<String, Value>> {
 }
 
 impl Claims {
+    /// Whether the password of the login is gone. A token from etcd names none, so any change of
+    /// users or roles may have revoked it.
+    pub fn is_revoked(&self, auth: &AuthStore) -> bool {
+        let Some(own) = &self.password_id else {
+            return self.revision < auth.revision();
+        };
+        // A restore can lower the revision, so it proves nothing here.
+        let user = auth.user(&self.user);
+        user.is_none_or(|user| password_id(&user.password_hash) != **own)
+    }
+
     fn new(claims: &Map<String, Value>) -> Option<Self> {
         Some(Self {
             user: claims.get("username")?.as_str()?.into(),
             revision: claims.get("revision")?.as_f64()? as u64,
+            password_id: claims
+                .get("password_id")
+                .and_then(Value::as_str)
+                .map(Arc::from),
             expires: time(claims, "exp")?,
             not_before: time(claims, "nbf")?,
         })

@@ -119,7 +119,7 @@ fn every_method_signs_and_verifies_with_every_key_format() {
         let signers = private.iter().map(|file| load(method, file, &public));
         let signers: Vec<Jwt> = signers.map(|jwt| jwt.unwrap()).collect();
         for signer in &signers {
-            let token = signer.sign("ann", 7).unwrap();
+            let token = signer.sign("ann", 7, b"hash").unwrap();
             let reader = match method.starts_with("HS") {
                 true => load(method, &private[0], &none()),
                 false => load(method, &none(), &public),
@@ -150,7 +150,10 @@ fn public_key_alone_cannot_sign() {
     let files = Files::new();
     let (_, public) = files.keys("ES256");
     let reader = load("ES256", &none(), &public).unwrap();
-    assert_eq!(reader.sign("ann", 1), Err(AuthError::VerifyOnlyKey));
+    assert_eq!(
+        reader.sign("ann", 1, b"hash"),
+        Err(AuthError::VerifyOnlyKey)
+    );
 }
 
 #[test]
@@ -164,7 +167,7 @@ fn certificate_is_accepted_as_public_key() {
     let certificate = files.put("certificate", certificate.pem().as_bytes());
     let token = load("ES384", &private, &certificate)
         .unwrap()
-        .sign("ann", 1);
+        .sign("ann", 1, b"hash");
     let reader = load("ES384", &none(), &certificate).unwrap();
     assert!(reader.check(&token.unwrap()).is_some());
 }
@@ -292,7 +295,7 @@ fn key_files_may_be_saved_on_windows_and_have_one_key_of_each_kind() {
     });
     let pair = files.put("pair", format!("{private}{public}").as_bytes());
     let jwt = load("ES256", &pair, &pair).unwrap();
-    assert!(jwt.check(&jwt.sign("ann", 7).unwrap()).is_some());
+    assert!(jwt.check(&jwt.sign("ann", 7, b"hash").unwrap()).is_some());
     let two = files.put("two", public.repeat(2).as_bytes());
     let refused = load("ES256", &none(), &two).err().unwrap().to_string();
     assert!(refused.contains("two has several PUBLIC KEY"), "{refused}");
@@ -333,7 +336,7 @@ fn validity_period_includes_nbf_and_excludes_exp() {
 fn only_tokens_with_a_public_key_signature_are_cached() {
     for (method, is_cached) in [("ES256", true), ("HS256", false)] {
         let jwt = with_new_key(method);
-        let token = jwt.sign("ann", 1).unwrap();
+        let token = jwt.sign("ann", 1, b"hash").unwrap();
         assert!(jwt.check(&token).is_some(), "{method}");
         assert_eq!(jwt.verified.get(&token).is_some(), is_cached, "{method}");
     }
@@ -342,11 +345,20 @@ fn only_tokens_with_a_public_key_signature_are_cached() {
 #[test]
 fn token_needs_catch_up_until_its_auth_revision_is_applied() {
     let jwt = with_new_key("HS256");
-    let token = jwt.sign("ann", 7).unwrap();
+    let token = jwt.sign("ann", 7, b"hash").unwrap();
     let tokens = Tokens::Jwt(Box::new(jwt));
     let waits_at = |revision: u64| tokens.needs_catch_up(&token, 0, || revision);
     assert_eq!([6, 7, 8].map(waits_at), [true, false, false]);
     // A token with an invalid signature is rejected without waiting.
-    let foreign = with_new_key("ES256").sign("ann", 7).unwrap();
+    let foreign = with_new_key("ES256").sign("ann", 7, b"hash").unwrap();
     assert!(!tokens.needs_catch_up(&foreign, 0, || 6));
+}
+
+#[test]
+fn a_token_of_a_lost_password_is_revoked_at_any_revision() {
+    let jwt = with_new_key("ES256");
+    for revision in [0, 1, 9] {
+        let claims = jwt.check(&jwt.sign("ann", revision, b"hash").unwrap());
+        assert!(claims.unwrap().is_revoked(&AuthStore::default()));
+    }
 }

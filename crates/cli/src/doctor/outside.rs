@@ -136,6 +136,7 @@ fn diagnose(
         },
         clients: &[],
         traffic: &Default::default(),
+        tls_refusals: &[],
     });
     if now
         .report

@@ -78,6 +78,9 @@ checks! {
     CertificateExpires: warning "certificate-expires",
         ("A member's certificate, or a CA in that certificate's chain, expires in less than {} days. The finding also appears if all of the member's trusted CAs expire that soon.", expiry::CERTIFICATE_DAYS_MIN),
         REPLACE_FILES;
+    CertificateRefused: critical "certificate-refused",
+        ("A new TLS connection between two members fails. Their open connections still work, until either restarts."),
+        "Restart no member. Put the CAs of all peer certificates into each --peer-trusted-ca-file, or replace the refused certificate; no restart is needed.";
     ClockSkew: warning "clock-skew",
         ("Two members' clocks differ by more than {} ms.", cluster::SKEW_MILLIS_MAX),
         "Synchronize all hosts with NTP.";

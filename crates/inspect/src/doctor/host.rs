@@ -2,6 +2,7 @@
 
 use super::{Check, Expiry, Facts, RECENT_MINUTES};
 use std::path::Path;
+use sternpost_process::text::escape;
 use sternpost_proto::sternpostpb::{Finding, Timed};
 
 /// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
@@ -37,6 +38,10 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     }
     let expiries = Expiry::in_metrics(name, metrics);
     found.extend(expiries.iter().filter_map(Expiry::finding));
+    found.extend(facts.tls_refusals.iter().map(|(other, why)| {
+        let problem = escape(format!("A new connection to {other} fails: {why}.").as_bytes());
+        Check::CertificateRefused.at(name, &problem)
+    }));
     found.extend(backups(facts));
     found
 }

@@ -98,6 +98,8 @@ pub struct Facts<'a> {
     pub clients: &'a [ClientUsage],
     /// The member's calls during the observation.
     pub traffic: &'a TrafficResponse,
+    /// The members with which a new TLS connection fails, each with the reason.
+    pub tls_refusals: &'a [(String, String)],
 }
 
 impl Facts<'_> {

@@ -18,6 +18,7 @@ fn findings(
         metrics: Samples(metrics.to_owned()),
     });
     let found = diagnose(&Facts {
+        tls_refusals: &[],
         name: "m0",
         config: Some(&Config::default()),
         before,

@@ -1,13 +1,12 @@
-//! Parses certificates as Go's `crypto/x509` does, and rejects the malformed certificates that Go
-//! rejects.
+//! The parts of a certificate that its verification needs.
 
 use super::{
-    der::{Der, tag},
     extensions::Extensions,
     key::{Key, Signed},
-    name, time,
+    name,
 };
 use std::ops::RangeInclusive;
+use x509_parser::{certificate::X509Certificate, prelude::FromDer as _, x509::X509Version};
 
 /// A parsed certificate, which borrows from its encoded bytes.
 #[derive(Debug)]
@@ -17,7 +16,7 @@ pub struct Certificate<'a> {
     /// The signed part, with its signature.
     pub signed: Signed<'a>,
     /// X.509 version, 1 to 3.
-    pub version: i64,
+    pub version: u32,
     /// The serial number, without leading zeros.
     pub serial: &'a [u8],
     /// The encoded name of the issuer.
@@ -38,84 +37,34 @@ impl<'a> Certificate<'a> {
     /// Parses exactly one certificate; trailing data is an error. The error names the malformed
     /// part but never quotes its bytes.
     pub fn read(encoded: &'a [u8]) -> Result<Self, &'static str> {
-        let mut outer = Der::new(encoded);
-        let mut all = outer.read(tag::SEQUENCE).ok_or("malformed certificate")?;
-        if !outer.is_empty() {
+        let (rest, all) = X509Certificate::from_der(encoded).or(Err("malformed certificate"))?;
+        if !rest.is_empty() {
             return Err("trailing data");
         }
-        let signed = all.typed(tag::SEQUENCE).ok_or("malformed certificate")?;
-        let mut der = signed.contents;
-        let version = version(&mut der).ok_or("invalid version")?;
-        let serial = der.integer(tag::INTEGER).ok_or("malformed serial number")?;
-        if serial[0] & 0x80 != 0 {
+        let serial = all.tbs_certificate.raw_serial();
+        if serial.first().is_none_or(|first| first & 0x80 != 0) {
             return Err("negative serial number");
         }
-        let algorithm = der
-            .read(tag::SEQUENCE)
-            .ok_or("malformed signature algorithm")?;
-        let outer_algorithm = all
-            .read(tag::SEQUENCE)
-            .ok_or("malformed signature algorithm")?;
-        if algorithm.bytes() != outer_algorithm.bytes() || !is_algorithm(algorithm) {
+        if all.signature != all.signature_algorithm {
             return Err("malformed signature algorithm");
         }
-        let issuer = der.typed(tag::SEQUENCE).ok_or("malformed issuer")?.whole;
-        name::common_name(issuer).ok_or("malformed issuer")?;
-        let validity = validity(&mut der).ok_or("malformed validity")?;
-        let subject = der.typed(tag::SEQUENCE).ok_or("malformed subject")?.whole;
-        let common_name = name::common_name(subject).ok_or("malformed subject")?;
-        let key = Key::read(&mut der).ok_or("malformed public key")?;
-        let extensions = extensions(&mut der, version).ok_or("malformed extensions")?;
-        let signature = all.bits().ok_or("malformed signature")?;
+        let extensions = match all.version {
+            X509Version::V1 | X509Version::V2 => Extensions::default(),
+            X509Version::V3 => Extensions::of(all.extensions()).ok_or("malformed extensions")?,
+            _ => return Err("invalid version"),
+        };
+        name::common_name(all.issuer.as_raw()).ok_or("malformed issuer")?;
         Ok(Self {
             encoded,
-            signed: Signed {
-                message: signed.whole,
-                algorithm: algorithm.bytes(),
-                signature,
-            },
-            version,
+            version: all.version.0 + 1,
             serial: serial.strip_prefix(&[0]).unwrap_or(serial),
-            issuer,
-            subject,
-            common_name,
-            validity,
-            key,
+            issuer: all.issuer.as_raw(),
+            subject: all.subject.as_raw(),
+            common_name: name::common_name(all.subject.as_raw()).ok_or("malformed subject")?,
+            validity: all.validity.not_before.timestamp()..=all.validity.not_after.timestamp(),
+            key: Key(all.subject_pki.clone()),
             extensions,
+            signed: Signed(all),
         })
     }
-}
-
-fn version(der: &mut Der<'_>) -> Option<i64> {
-    let Some(mut version) = der.optional(tag::explicit(0))? else {
-        return Some(1);
-    };
-    let number = version.small_integer(tag::INTEGER)?;
-    ((0..3).contains(&number) && version.is_empty()).then_some(number + 1)
-}
-
-fn validity(der: &mut Der<'_>) -> Option<RangeInclusive<i64>> {
-    let mut validity = der.read(tag::SEQUENCE)?;
-    Some(time::read(&mut validity)?..=time::read(&mut validity)?)
-}
-
-/// Only certificates of version 3 have extensions.
-fn extensions<'a>(der: &mut Der<'a>, version: i64) -> Option<Extensions<'a>> {
-    if version > 1 {
-        der.optional(tag::implicit(1))?;
-        der.optional(tag::implicit(2))?;
-    }
-    let list = match version {
-        3 => der.optional(tag::explicit(3))?,
-        _ => None,
-    };
-    match list {
-        Some(mut list) => Extensions::read(list.read(tag::SEQUENCE)?),
-        None => Some(Extensions::default()),
-    }
-}
-
-/// Whether this is an algorithm identifier: an object identifier with optional parameters.
-fn is_algorithm(mut der: Der<'_>) -> bool {
-    der.oid().is_some() && (der.is_empty() || der.value().is_some())
 }

@@ -139,7 +139,7 @@ impl<'a> Search<'a> {
                     self.refusal = VerifyError::Authority;
                     continue;
                 }
-                if !parent.key.has_signed(child.signed, options.algorithms) {
+                if !parent.key.has_signed(&child.signed, options.algorithms) {
                     continue;
                 }
                 chain.push(parent);
@@ -198,6 +198,6 @@ fn is_same(one: &Certificate<'_>, other: &Certificate<'_>) -> bool {
             .map(|names| names.encoded.to_vec())
     };
     one.subject == other.subject
-        && one.key.encoded == other.key.encoded
+        && one.key.encoded() == other.key.encoded()
         && names(one) == names(other)
 }

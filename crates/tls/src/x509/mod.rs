@@ -1,27 +1,25 @@
-//! Parses certificates and verifies chains exactly as Go's `crypto/x509` does, because etcd accepts
-//! a certificate if and only if Go does.
+//! Verifies chains as Go's `crypto/x509` does, because etcd accepts a certificate if Go does.
+//! `x509-parser` decodes the bytes. The modules here say what the decoded values mean to Go.
 //!
-//! - `der`, `time`, `name`, `uri`, `domain`, `mailbox`: single values.
+//! - `lists`, `name`, `uri`, `domain`, `mailbox`: single values.
 //! - `names`, `policies`, `extensions`, `key`, `certificate`: the parts of a certificate, and the
 //!   certificate itself.
 //! - `constraints` and `chain`: verification.
 //!
-//! The module `rules` calls [`Certificate::read`] for each certificate, then [`verify`] for the
-//! chain. This module reads no files and copies no certificates: all parts borrow from the encoded
-//! bytes.
+//! The module `verifiers` calls [`Certificate::read`] for each certificate, then [`verify`] for the
+//! chain. This module reads no files.
 
 mod certificate;
 mod chain;
 mod constraints;
-mod der;
 mod domain;
 mod extensions;
 mod key;
+mod lists;
 mod mailbox;
 mod name;
 mod names;
 mod policies;
-mod time;
 mod uri;
 
 #[cfg(test)]

@@ -1,29 +1,16 @@
 //! Distinguished names: validates all strings and returns the last common name.
 
-use super::der::{Der, tag};
-
-/// 2.5.4.3.
-const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
-
-const UTF8_STRING: u8 = 0x0c;
-const NUMERIC_STRING: u8 = 0x12;
-const PRINTABLE_STRING: u8 = 0x13;
-const T61_STRING: u8 = 0x14;
-const IA5_STRING: u8 = 0x16;
-const BMP_STRING: u8 = 0x1e;
+use super::lists::{inside, sequence};
+use x509_parser::{asn1_rs::Tag, oid_registry::OID_X509_COMMON_NAME};
 
 /// The last common name, empty if there is none; `None` for a malformed name.
 pub fn common_name(name: &[u8]) -> Option<String> {
-    let mut name = Der::new(name).read(tag::SEQUENCE)?;
     let mut found = String::new();
-    while !name.is_empty() {
-        let mut set = name.read(tag::SET)?;
-        while !set.is_empty() {
-            let mut attribute = set.read(tag::SEQUENCE)?;
-            let kind = attribute.oid()?;
-            let value = attribute.value()?;
-            let text = text(value.tag, value.contents.bytes())?;
-            if kind == COMMON_NAME {
+    for set in sequence(name)? {
+        for attribute in inside(&set)? {
+            let [kind, value] = inside(&attribute)?.try_into().ok()?;
+            let text = text(value.tag(), value.data)?;
+            if kind.oid().ok()? == OID_X509_COMMON_NAME {
                 found = text;
             }
         }
@@ -31,15 +18,15 @@ pub fn common_name(name: &[u8]) -> Option<String> {
     Some(found)
 }
 
-fn text(tag: u8, bytes: &[u8]) -> Option<String> {
+fn text(tag: Tag, bytes: &[u8]) -> Option<String> {
     let is_well_formed = match tag {
-        UTF8_STRING => true,
-        NUMERIC_STRING => bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b' ')),
-        PRINTABLE_STRING => bytes.iter().all(|byte| is_printable(*byte)),
-        IA5_STRING => bytes.is_ascii(),
+        Tag::Utf8String => true,
+        Tag::NumericString => bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b' ')),
+        Tag::PrintableString => bytes.iter().all(|byte| is_printable(*byte)),
+        Tag::Ia5String => bytes.is_ascii(),
         // Decoded as Latin-1, as in Go.
-        T61_STRING => return Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
-        BMP_STRING => return two_byte_text(bytes),
+        Tag::T61String => return Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
+        Tag::BmpString => return two_byte_text(bytes),
         _ => false,
     };
     let text = is_well_formed.then(|| str::from_utf8(bytes).ok());
@@ -74,20 +61,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_last_common_name_counts_also_after_an_empty_set() {
+        let named = |letter| [0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, 0x0c, 1, letter];
+        let name = [&[0x30, 26][..], &named(b'a'), &[0x31, 0], &named(b'b')].concat();
+        assert_eq!(common_name(&name).as_deref(), Some("b"));
+    }
+
+    #[test]
     fn each_string_type_checks_its_character_set() {
-        let table: [(u8, &[u8], Option<&str>); 12] = [
-            (UTF8_STRING, "Jürgen".as_bytes(), Some("Jürgen")),
-            (UTF8_STRING, &[0xff], None),
-            (PRINTABLE_STRING, b"*.a & b", Some("*.a & b")),
-            (PRINTABLE_STRING, b"a@b", None),
-            (NUMERIC_STRING, b"1 2", Some("1 2")),
-            (NUMERIC_STRING, b"a", None),
-            (IA5_STRING, b"a@b", Some("a@b")),
-            (IA5_STRING, &[0xe4], None),
-            (T61_STRING, &[0xe4], Some("ä")),
-            (BMP_STRING, &[0, 0x61, 1, 0x7f, 0, 0], Some("aſ")),
-            (BMP_STRING, &[0xd8, 0], None),
-            (4, b"a", None),
+        let table: [(Tag, &[u8], Option<&str>); 12] = [
+            (Tag::Utf8String, "Jürgen".as_bytes(), Some("Jürgen")),
+            (Tag::Utf8String, &[0xff], None),
+            (Tag::PrintableString, b"*.a & b", Some("*.a & b")),
+            (Tag::PrintableString, b"a@b", None),
+            (Tag::NumericString, b"1 2", Some("1 2")),
+            (Tag::NumericString, b"a", None),
+            (Tag::Ia5String, b"a@b", Some("a@b")),
+            (Tag::Ia5String, &[0xe4], None),
+            (Tag::T61String, &[0xe4], Some("ä")),
+            (Tag::BmpString, &[0, 0x61, 1, 0x7f, 0, 0], Some("aſ")),
+            (Tag::BmpString, &[0xd8, 0], None),
+            (Tag::OctetString, b"a", None),
         ];
         for (tag, bytes, expected) in table {
             assert_eq!(text(tag, bytes).as_deref(), expected, "{tag} {bytes:?}");

@@ -1,18 +1,25 @@
 //! Subject alternative names, and the name constraints of CA certificates.
 
 use super::{
-    der::{Der, tag},
     domain::is_subtree,
+    lists::{inside, sequence},
     mailbox::Mailbox,
     uri,
 };
 use std::net::IpAddr;
+use x509_parser::asn1_rs::{Any, Class, Tag};
 
 /// Tags of the known kinds of names.
-const EMAIL: u8 = tag::implicit(1);
-const HOST: u8 = tag::implicit(2);
-const URI: u8 = tag::implicit(6);
-const ADDRESS: u8 = tag::implicit(7);
+const EMAIL: u32 = 1;
+const HOST: u32 = 2;
+const URI: u32 = 6;
+const ADDRESS: u32 = 7;
+
+/// The tag of a name that is a plain string of bytes.
+fn kind(name: &Any<'_>) -> Option<u32> {
+    let is_plain = name.class() == Class::ContextSpecific && name.header.is_primitive();
+    is_plain.then_some(name.tag().0)
+}
 
 /// The subject alternative names of a certificate.
 #[derive(Debug, Default)]
@@ -36,16 +43,13 @@ impl<'a> AlternativeNames<'a> {
             encoded,
             ..Self::default()
         };
-        let mut names = Der::new(encoded).read(tag::SEQUENCE)?;
-        while !names.is_empty() {
-            let name = names.value()?;
-            let bytes = name.contents.bytes();
-            match name.tag {
-                EMAIL => found.emails.push(ascii(bytes)?),
-                HOST => found.hosts.push(ascii(bytes)?),
-                URI => found.uris.push(uri::host(ascii(bytes)?)?),
-                ADDRESS if matches!(bytes.len(), 4 | 16) => found.addresses.push(bytes),
-                ADDRESS => return None,
+        for name in sequence(encoded)? {
+            let bytes = name.data;
+            match kind(&name) {
+                Some(EMAIL) => found.emails.push(ascii(bytes)?),
+                Some(HOST) => found.hosts.push(ascii(bytes)?),
+                Some(URI) => found.uris.push(uri::host(ascii(bytes)?)?),
+                Some(ADDRESS) => found.addresses.push(address_of(bytes).and(Some(bytes))?),
                 _ => {}
             }
         }
@@ -87,47 +91,40 @@ pub struct NameConstraints<'a> {
 impl<'a> NameConstraints<'a> {
     /// Parses the extension.
     pub fn read(encoded: &'a [u8]) -> Option<Self> {
-        let mut outer = Der::new(encoded);
-        let mut both = outer.read(tag::SEQUENCE)?;
-        let permitted = both.optional(tag::explicit(0))?;
-        let excluded = both.optional(tag::explicit(1))?;
-        let lists = [permitted, excluded].map(|list| list.unwrap_or(Der::new(&[])));
-        if !(outer.is_empty() && both.is_empty()) || lists.iter().all(|list| list.is_empty()) {
-            return None;
-        }
-        let mut found = Self::default();
-        for (mut list, subtrees) in lists
-            .into_iter()
-            .zip([&mut found.permitted, &mut found.excluded])
-        {
-            while !list.is_empty() {
-                let is_known = subtrees.add(list.read(tag::SEQUENCE)?)?;
-                found.has_others |= !is_known;
+        let (mut found, mut is_empty) = (Self::default(), true);
+        for list in sequence(encoded)? {
+            let subtrees = match (list.class(), list.tag()) {
+                (Class::ContextSpecific, Tag(0)) => &mut found.permitted,
+                (Class::ContextSpecific, Tag(1)) => &mut found.excluded,
+                _ => return None,
+            };
+            for subtree in inside(&list)? {
+                found.has_others |= !subtrees.add(inside(&subtree)?.first()?)?;
+                is_empty = false;
             }
         }
-        Some(found)
+        (!is_empty).then_some(found)
     }
 }
 
 impl<'a> Subtrees<'a> {
     /// Adds a constraint. Returns whether its kind is known, or `None` if the constraint is
     /// malformed.
-    fn add(&mut self, mut subtree: Der<'a>) -> Option<bool> {
-        let name = subtree.value()?;
-        let bytes = name.contents.bytes();
-        match name.tag {
-            HOST => self
+    fn add(&mut self, name: &Any<'a>) -> Option<bool> {
+        let bytes = name.data;
+        match kind(name) {
+            Some(HOST) => self
                 .hosts
                 .push(ascii(bytes).filter(|text| is_subtree(text))?),
-            ADDRESS => self.networks.push(Network::read(bytes)?),
-            EMAIL => {
+            Some(ADDRESS) => self.networks.push(Network::read(bytes)?),
+            Some(EMAIL) => {
                 let is_valid = |text: &&str| match text.contains('@') {
                     true => Mailbox::read(text).is_some(),
                     false => is_subtree(text),
                 };
                 self.emails.push(ascii(bytes).filter(is_valid)?);
             }
-            URI => {
+            Some(URI) => {
                 let is_valid = |text: &&str| text.parse::<IpAddr>().is_err() && is_subtree(text);
                 self.uris.push(ascii(bytes).filter(is_valid)?);
             }

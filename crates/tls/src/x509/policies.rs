@@ -62,13 +62,13 @@ pub fn are_valid(chain: &[&Certificate<'_>]) -> bool {
 }
 
 /// The policies of a certificate that are valid under those of its issuer.
-fn below<'a>(above: &Layer<'a>, policies: &Policies<'a>, takes_any: bool) -> Layer<'a> {
+fn below<'a>(above: &Layer<'a>, policies: &'a Policies, takes_any: bool) -> Layer<'a> {
     let expected: BTreeSet<&[u8]> = above.values().flatten().copied().collect();
     let is_free = above.contains_key(ANY);
-    let ids = policies.ids.iter().copied();
+    let ids = policies.ids.iter().map(Vec::as_slice);
     let valid = ids.filter(|id| *id != ANY && (is_free || expected.contains(id)));
     let mut found: BTreeSet<&[u8]> = valid.collect();
-    if takes_any && policies.ids.contains(&ANY) {
+    if takes_any && policies.ids.iter().any(|id| id == ANY) {
         found.extend(expected);
     }
     found
@@ -78,12 +78,13 @@ fn below<'a>(above: &Layer<'a>, policies: &Policies<'a>, takes_any: bool) -> Lay
 }
 
 /// Applies policy mappings for the next certificate. `false` if a mapping is invalid.
-fn map<'a>(layer: &mut Layer<'a>, policies: &Policies<'a>, is_allowed: bool) -> bool {
+fn map<'a>(layer: &mut Layer<'a>, policies: &'a Policies, is_allowed: bool) -> bool {
     let mut renamed = Layer::new();
     for (issuer, subject) in &policies.mappings {
+        let (issuer, subject) = (issuer.as_slice(), subject.as_slice());
         if !is_allowed {
             layer.remove(issuer);
-        } else if [issuer, subject].contains(&&ANY) {
+        } else if [issuer, subject].contains(&ANY) {
             return false;
         } else {
             renamed.entry(issuer).or_default().insert(subject);
@@ -96,7 +97,7 @@ fn map<'a>(layer: &mut Layer<'a>, policies: &Policies<'a>, is_allowed: bool) -> 
 }
 
 impl Limits {
-    fn descend(&mut self, policies: &Policies<'_>, is_self_issued: bool) {
+    fn descend(&mut self, policies: &Policies, is_self_issued: bool) {
         let step = u64::from(!is_self_issued);
         let next = |limit: u64, demanded: Option<u64>| {
             let left = limit.saturating_sub(step);

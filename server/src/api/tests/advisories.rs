@@ -285,8 +285,9 @@ async fn revoking_a_permission_cancels_its_watches() {
     root.call::<pb::AuthUserDeleteResponse>("Auth/UserDelete", &delete)
         .await
         .unwrap();
-    let ended = next().await;
-    assert!(ended.canceled && ended.watch_id == 1);
+    let ended = tokio::time::timeout(TIMEOUT, answers.message()).await;
+    let ended = ended.expect("in time").unwrap_err();
+    assert_eq!(ended.message(), ApiError::CredentialsRevoked.text());
     server.stop().await;
 }
 
