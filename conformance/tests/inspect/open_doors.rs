@@ -1,12 +1,12 @@
 //! No route and no RPC of any listener shows keys, values or user names to a caller without
 //! credentials. The RPCs come from the descriptors, and the routes from the server's source.
 
-use super::{etcdctl, server, sternpost};
+use super::{LIMIT, etcdctl, server, sternpost};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
-use prost_types::FileDescriptorSet;
+use prost_types::{FileDescriptorSet, MethodDescriptorProto};
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 use sternpost_conformance::methods::call::Plain;
 use sternpost_conformance::tls::credentials::Credentials;
@@ -16,7 +16,7 @@ use tonic::{Request, client::Grpc};
 
 /// Each key, value and name begins with it. Its length makes its base64 form a prefix of theirs.
 const MARKER: &str = "marker";
-/// How long a call may take to show anything.
+/// How long a stream may take to show anything.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Requests that mean "everything" to some method: nothing, a range, a prefix, a watch, a
@@ -46,7 +46,7 @@ async fn nothing_shows_data_without_credentials() {
     ))
     .start();
     let token = fill(target.endpoint()).await;
-    let (rpcs, routes) = (rpcs(), routes());
+    let (rpcs, routes) = (rpcs(|_| true), routes());
     let range = ["/etcdserverpb.KV/Range".to_owned()];
     assert_eq!(leaking_rpcs(target.endpoint(), &range, &token).await, range);
     let known = ["/console/api/RangeStream", "/v3/auth/user/list"].map(str::to_owned);
@@ -99,7 +99,7 @@ async fn fill(endpoint: &str) -> String {
     token
 }
 
-fn rpcs() -> Vec<String> {
+fn rpcs(is_wanted: fn(&MethodDescriptorProto) -> bool) -> Vec<String> {
     let all = FileDescriptorSet::decode(DESCRIPTORS).expect("the contract decodes");
     let mut paths = Vec::new();
     for file in &all.file {
@@ -109,6 +109,7 @@ fn rpcs() -> Vec<String> {
                 service
                     .method
                     .iter()
+                    .filter(|it| is_wanted(it))
                     .map(|it| format!("/{name}/{}", it.name())),
             );
         }
@@ -120,7 +121,7 @@ fn rpcs() -> Vec<String> {
 fn routes() -> Vec<String> {
     let mut all: BTreeSet<String> = ROUTES.iter().map(|it| it.0.to_owned()).collect();
     let console = |rpc: String| Some(format!("/console/api/{}", rpc.rsplit_once('/')?.1));
-    all.extend(rpcs().into_iter().filter_map(console));
+    all.extend(rpcs(|_| true).into_iter().filter_map(console));
     for dir in ["server/src", "crates/mixed/src", "crates/autojoin/src"] {
         add_paths(&binaries::root().join(dir), &mut all);
     }
@@ -157,6 +158,7 @@ async fn leaking_rpcs(listener: &str, paths: &[String], token: &str) -> Vec<Stri
     if !token.is_empty() {
         client = client.with_token(token);
     }
+    let streams = &rpcs(MethodDescriptorProto::server_streaming);
     let leaks = async |path: &String, message: &'static [u8]| {
         let (mut grpc, mut seen) = (Grpc::new(client.wire.clone()), Vec::new());
         let call = async {
@@ -173,7 +175,8 @@ async fn leaking_rpcs(listener: &str, paths: &[String], token: &str) -> Vec<Stri
             }
             Ok::<_, tonic::Status>(())
         };
-        let ended = tokio::time::timeout(PATIENCE, call).await;
+        let is_stream = streams.contains(path);
+        let ended = tokio::time::timeout(if is_stream { PATIENCE } else { LIMIT }, call).await;
         (has_marker(&seen) || has_marker(format!("{ended:?}").as_bytes())).then(|| path.clone())
     };
     let calls = paths
@@ -196,7 +199,9 @@ fn leaking_routes(listener: &str, paths: &[String], token: &str) -> Vec<String> 
         let stream = http::connect(listener).expect("the port is open");
         // A watch doesn't end, and only its first answer can be a refusal.
         let answer = match path.to_lowercase().ends_with("watch") {
-            true => request.begin(stream),
+            true => stream
+                .set_read_timeout(Some(PATIENCE))
+                .and_then(|()| request.begin(stream)),
             false => request.send(stream),
         };
         answer.is_ok_and(|it| has_marker(it.body.as_bytes()))

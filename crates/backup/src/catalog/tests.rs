@@ -298,7 +298,8 @@ fn a_heartbeat_after_a_restore_keeps_the_idle_original_current() {
 #[test]
 fn a_restore_replaces_a_silent_cluster_only_in_its_place_or_after_a_day() {
     let (here, there, local) = ("http://a:1", "http://b:1", "http://localhost:2380");
-    let cases: [(&[&str], &[&str], i64, &[u64]); 7] = [
+    type Urls<'a> = &'a [&'a str];
+    let cases: [(Urls<'_>, Urls<'_>, i64, &[u64]); 7] = [
         (&[there, here], &[here], 3, &[3]),
         (&[here], &[there], 3, &[1, 3]),
         (&[here], &[there], 4, &[3]),
