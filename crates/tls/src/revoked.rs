@@ -6,7 +6,10 @@
 //! CA's issuer. Without this condition, a root that has the same serial number as a revoked leaf
 //! would count as revoked too.
 
-use super::{source::FlagFile, x509::Certificate};
+use super::{
+    source::FlagFile,
+    x509::{Certificate, encoded_name},
+};
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_text::pem;
 use x509_parser::{prelude::FromDer as _, revocation_list::CertificateRevocationList};
@@ -35,7 +38,9 @@ impl Revoked {
                 })
             })?;
             let revoked = list.iter_revoked_certificates();
-            let of_issuer = serials.entry(list.issuer().as_raw().to_vec()).or_default();
+            let issuer = encoded_name(list.issuer(), rest)
+                .ok_or_else(|| source.error("holds a list with a malformed issuer: replace it"))?;
+            let of_issuer = serials.entry(issuer.to_vec()).or_default();
             of_issuer.extend(revoked.map(|one| number(one.raw_serial())));
             rest = after.trim_ascii_start();
         }

@@ -53,14 +53,16 @@ impl<'a> Certificate<'a> {
             X509Version::V3 => Extensions::of(all.extensions()).ok_or("malformed extensions")?,
             _ => return Err("invalid version"),
         };
-        name::common_name(all.issuer.as_raw()).ok_or("malformed issuer")?;
+        let issuer = name::encoded_name(&all.issuer, encoded).ok_or("malformed issuer")?;
+        let subject = name::encoded_name(&all.subject, encoded).ok_or("malformed subject")?;
+        name::common_name(issuer).ok_or("malformed issuer")?;
         Ok(Self {
             encoded,
             version: all.version.0 + 1,
             serial: serial.strip_prefix(&[0]).unwrap_or(serial),
-            issuer: all.issuer.as_raw(),
-            subject: all.subject.as_raw(),
-            common_name: name::common_name(all.subject.as_raw()).ok_or("malformed subject")?,
+            issuer,
+            subject,
+            common_name: name::common_name(subject).ok_or("malformed subject")?,
             validity: all.validity.not_before.timestamp()..=all.validity.not_after.timestamp(),
             key: Key(all.subject_pki.clone()),
             extensions,

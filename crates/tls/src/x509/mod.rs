@@ -28,4 +28,5 @@ mod tests;
 pub use certificate::Certificate;
 pub use chain::{VerifyError, VerifyOptions, verify};
 pub use extensions::Purpose;
+pub use name::encoded_name;
 pub use names::address_of;

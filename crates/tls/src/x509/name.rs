@@ -1,7 +1,18 @@
 //! Distinguished names: validates all strings and returns the last common name.
 
 use super::lists::{inside, sequence};
-use x509_parser::{asn1_rs::Tag, oid_registry::OID_X509_COMMON_NAME};
+use x509_parser::{
+    asn1_rs::{Any, FromDer as _, Tag},
+    oid_registry::OID_X509_COMMON_NAME,
+    x509::X509Name,
+};
+
+/// All bytes of a name that was parsed from `source`. The library cuts them at an empty set.
+pub fn encoded_name<'a>(name: &X509Name<'_>, source: &'a [u8]) -> Option<&'a [u8]> {
+    let from = &source[source.element_offset(name.as_raw().first()?)?..];
+    let (after, _) = Any::from_der(from).ok()?;
+    Some(&from[..from.len() - after.len()])
+}
 
 /// The last common name, empty if there is none; `None` for a malformed name.
 pub fn common_name(name: &[u8]) -> Option<String> {
@@ -64,6 +75,9 @@ mod tests {
     fn the_last_common_name_counts_also_after_an_empty_set() {
         let named = |letter| [0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, 0x0c, 1, letter];
         let name = [&[0x30, 26][..], &named(b'a'), &[0x31, 0], &named(b'b')].concat();
+        let source = [&[5, 0], &name[..], &[5, 0]].concat();
+        let (_, parsed) = X509Name::from_der(&source[2..]).unwrap();
+        assert_eq!(encoded_name(&parsed, &source), Some(&name[..]));
         assert_eq!(common_name(&name).as_deref(), Some("b"));
     }
 
