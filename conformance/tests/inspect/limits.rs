@@ -33,8 +33,13 @@ fn used(keys: &BTreeMap<String, (usize, bool)>, (prefix, kind): (&str, &str)) ->
 }
 
 impl World {
+    /// In a shared location, each restored member would look like a trial of the one before.
+    fn backups(files: &TempDir, restores: usize) -> String {
+        format!("file://{}/backups{restores}", files.path().display())
+    }
+
     fn start(files: &TempDir, restores: usize) -> Target {
-        let backups = format!("file://{}/backups", files.path().display());
+        let backups = Self::backups(files, restores);
         let flags =
             format!("--sternpost-backup-url={backups} --sternpost-backup-archive-interval=1s");
         server(&flags)
@@ -160,7 +165,7 @@ impl World {
         });
         self.change_quota();
         self.target.stop();
-        self.restore(&format!("file://{}/backups", self.files.path().display()));
+        self.restore(&Self::backups(&self.files, self.restores));
     }
 
     fn check(&self) {
