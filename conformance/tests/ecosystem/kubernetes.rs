@@ -95,6 +95,47 @@ fn a_full_quota_for_events_leaves_the_rest_working() {
     assert_eq!(event(21), Ok(()));
 }
 
+#[test]
+fn the_objects_of_a_namespace_are_served_again_after_an_undo() {
+    const OBJECTS: &str = "/api/v1/namespaces/default/configmaps";
+    let store = Target::fresh(Kind::Sternpost);
+    let at = format!("--endpoints={}", store.endpoint());
+    let server = ApiServer::start(&[format!("--etcd-servers=http://{}", store.endpoint())]);
+    for number in 0..20 {
+        server.create(
+            OBJECTS,
+            &format!(r#"{{"metadata":{{"name":"c{number}"}}}}"#),
+        );
+    }
+    let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).expect("it is JSON");
+    // The resource version 0 asks the watch cache.
+    let cached_ids = || {
+        let list = parsed(&server.list(&format!("{OBJECTS}?resourceVersion=0")));
+        let items = list["items"].as_array().into_iter().flatten();
+        Vec::from_iter(items.map(|it| it["metadata"]["uid"].clone()))
+    };
+    let wait_for = |count| {
+        let ids = || Some(cached_ids()).filter(|it| it.len() == count);
+        wait::until("the cache follows", Duration::from_secs(60), ids)
+    };
+    let before = wait_for(20);
+    let prefix = "/registry/configmaps/default/";
+    let deleted = snapshots::run(&binaries::etcdctl(), &["del", "--prefix", prefix, &at]);
+    assert_eq!(deleted.answer, "20\n");
+    wait_for(0);
+    let history = snapshots::answer(
+        Kind::Sternpost,
+        &["history", "--prefix", prefix, "-wjson", &at],
+    );
+    let revision = parsed(&history)[0]["revision"].to_string();
+    println!(
+        "{}",
+        snapshots::answer(Kind::Sternpost, &["undo", &revision, "--yes", &at])
+    );
+    assert_eq!(wait_for(20), before);
+    server.delete(&format!("{OBJECTS}/c0"));
+}
+
 /// The small quota makes the releases up to d6c36144 change the layout of their files.
 #[test]
 fn the_api_server_goes_on_with_the_store_of_the_previous_release() {

@@ -1,4 +1,4 @@
-//! Tests the commands `usage`, `doctor`, `top` and `limit`, and the console's routes. `make browser`
+//! Tests the commands that call a running cluster, and the routes of the console. `make browser`
 //! tests the console's pages.
 
 mod access;
@@ -17,6 +17,8 @@ mod reference;
 mod secrets;
 mod slow_calls;
 mod top;
+mod undo;
+mod undo_model;
 mod usage;
 mod waiting;
 

@@ -120,6 +120,16 @@ impl Entries {
         }
     }
 
+    /// When the cluster was seen to have each revision.
+    #[must_use]
+    pub fn revision_times(&self) -> Change {
+        let seen = self.times.iter().filter_map(|time| {
+            let nth = time.index.checked_sub(self.points[0].index)?;
+            Some((self.points.get(nth as usize)?.revision, time.unix_millis))
+        });
+        Change::Times(seen.collect())
+    }
+
     /// All changes, in the order in which the cluster made them.
     pub fn into_changes(self) -> Vec<Change> {
         let (mut rows, mut all) = (self.rows.into_iter().peekable(), Vec::new());

@@ -20,6 +20,8 @@ pub enum Change {
     EndUnusedLease(i64),
     /// Derives the state digest from this name, so that it doesn't depend on the full backup.
     NameState(String),
+    /// Revisions of the next increment, each with a time by which the cluster had reached it.
+    Times(Vec<(i64, i64)>),
     /// Describes the state after the next increment. One without terms doesn't record alarms either.
     Context {
         /// The terms up to that state.
@@ -103,7 +105,7 @@ impl Replay {
                 Change::AllAuth(rows) => snapshot::import_auth_rows(rows, store)?,
                 Change::EndUnusedLease(id) => _ = store.end_lease(LeaseId(*id))?,
                 Change::NameState(name) => store.reset_digest(name.as_bytes()),
-                Change::Context { .. } => {}
+                Change::Times(_) | Change::Context { .. } => {}
             }
         }
         Ok(self.compact(store)?)

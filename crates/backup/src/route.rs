@@ -135,7 +135,7 @@ impl RestorePlan {
                         point: entries.end(),
                         unix_millis: entries.end_unix_millis(),
                     };
-                    visit(&[entries.context()], 0)?;
+                    visit(&[entries.context(), entries.revision_times()], 0)?;
                     visit(&entries.into_changes(), file.bytes)?;
                 }
                 Err(error) => {

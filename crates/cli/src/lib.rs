@@ -14,6 +14,7 @@ mod database;
 mod defrag;
 mod doctor;
 mod failure;
+mod history;
 mod limit;
 mod line;
 mod log;
@@ -21,8 +22,10 @@ mod man;
 mod member;
 mod migrate;
 mod owner;
+mod past;
 mod print;
 mod progress;
+mod put_back;
 mod refusal;
 mod remote;
 mod rescue;
@@ -30,6 +33,7 @@ mod restore;
 mod snapshot;
 mod source;
 mod top;
+mod undo;
 mod unlock_etcd;
 mod usage;
 mod version;
@@ -112,6 +116,8 @@ fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Fai
             Some(command) => command.run(form),
             None => Ok(line::help(program, &["limit"])),
         },
+        Some(Command::History(command)) => command.run(form),
+        Some(Command::Undo(command)) => command.run(),
         Some(Command::Top(command)) => command.run(form),
         Some(Command::Usage(command)) => command.run(form),
         Some(Command::Doctor(command)) => command.run(form),

@@ -12,12 +12,14 @@ use super::{
     completion::Completion,
     defrag::Defrag,
     doctor::Doctor,
+    history::History,
     limit::Limit,
     man::WriteManPages,
     migrate::Migrate,
     snapshot,
     source::{boolean, given},
     top::Top,
+    undo::Undo,
     unlock_etcd::UnlockEtcd,
     usage::Usage,
     version::Version,
@@ -65,12 +67,14 @@ pub enum Command {
     Snapshot(snapshot::Snapshot),
     Backup(Backup),
     Cluster(Cluster),
-    // `unlock-etcd` starts with the same letter.
+    // `undo` and `unlock-etcd` start with the same letter.
     #[command(alias = "u")]
     Usage(Usage),
     Doctor(Doctor),
     Top(Top),
     Limit(Limit),
+    History(History),
+    Undo(Undo),
     Hashkv(snapshot::HashKv),
     // etcdutl accepts `d` for `defrag`. Without this alias, `d` would be ambiguous, because
     // `doctor` also starts with it.
@@ -92,7 +96,13 @@ impl CommandLine {
         let mut line = Self::from_arg_matches(&matches)?;
         if matches!(
             line.command,
-            Some(Command::Usage(_) | Command::Doctor(_) | Command::Top(_) | Command::Limit(_))
+            Some(
+                Command::Usage(_)
+                    | Command::Doctor(_)
+                    | Command::Top(_)
+                    | Command::Limit(_)
+                    | Command::History(_)
+            )
         ) && matches.value_source("write_out") == Some(ValueSource::DefaultValue)
             && let Some(form) = given(&None, "ETCDCTL_WRITE_OUT")
         {

@@ -17,6 +17,15 @@ pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     Progress::new(total, REPORT_INTERVAL, report)
 }
 
+/// Like [`progress`], for a number of things.
+pub fn counting(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
+    let report = move |done, total| match total {
+        0 => eprintln!("{what}: {done}"),
+        total => eprintln!("{what}: {done} of {total}"),
+    };
+    Progress::new(total, REPORT_INTERVAL, report)
+}
+
 /// Awaits a request to a server, and prints the elapsed time every few seconds.
 pub async fn waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
     let (mut work, begun) = (std::pin::pin!(work), std::time::Instant::now());

@@ -14,7 +14,7 @@ use sternpost_text::TextError;
 use sternpost_tls::ClientFiles;
 
 /// Credentials for a running cluster.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct SourceFlags {
     /// CA bundle for the cluster's certificate
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
@@ -29,7 +29,7 @@ pub struct SourceFlags {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", value_parser = boolean)]
     insecure_skip_tls_verify: Option<bool>,
-    /// User with the root role, as NAME or NAME:PASSWORD, if authentication is enabled
+    /// User as NAME or NAME:PASSWORD; all but `history` and `undo` need the role root
     #[arg(long)]
     user: Option<String>,
     /// Password of the user; prefer the variable ETCDCTL_PASSWORD, which `ps` does not show

@@ -65,6 +65,8 @@ const RULES: &[(&str, InMixedMode)] = &[
     ("doctor", Works),
     ("usage", Works),
     ("top", Works),
+    ("history", Works),
+    ("undo", Works),
     ("check", Works),
     ("hashkv", Works),
     ("defrag", Works),

@@ -14,8 +14,6 @@
 //! - `follow` receives the changes from the watch and writes them to the `journal`. It starts
 //!   before the snapshot, so no change is missed, however long the download (`fetch`) takes.
 //! - `replica` builds the store from the snapshot and the changes.
-//! - `put_back` isn't part of a migration: it uses the same client to write keys from a backup to a
-//!   running cluster.
 //! - `compare` proves that the copy is equal to the source. `session` runs the steps in order.
 //!
 //! Nothing is served during the migration, and no server starts on an incomplete directory.
@@ -27,7 +25,6 @@ mod fetch;
 mod follow;
 mod journal;
 mod options;
-mod put_back;
 mod replica;
 mod session;
 mod source;
@@ -37,7 +34,6 @@ mod write_block;
 pub use compare::Equal;
 pub use errors::needs_login;
 pub use options::{MigrateOptions, SourceOptions};
-pub use put_back::{PutBack, put_back};
 pub use session::{MigrateProgress, Report};
 pub use source::Login;
 pub use stop_signal::StopSignal;

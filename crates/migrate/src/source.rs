@@ -5,7 +5,6 @@
 
 use crate::dial::SourceDial;
 use crate::errors::{self, MigrateError};
-use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
     future::Future,
@@ -13,13 +12,9 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use sternpost_proto::{
-    etcdserverpb::{
-        self as pb, auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
-        maintenance_client::MaintenanceClient, watch_client::WatchClient,
-        watch_request::RequestUnion,
-    },
-    mvccpb::KeyValue,
+use sternpost_proto::etcdserverpb::{
+    self as pb, auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
+    maintenance_client::MaintenanceClient, watch_client::WatchClient, watch_request::RequestUnion,
 };
 use sternpost_raft::peer::GrpcTransport;
 use sternpost_tls::TlsDialer;
@@ -234,29 +229,6 @@ impl SourceCluster {
             client.range(request).await
         });
         Ok(reply.await?)
-    }
-
-    /// A key, if it exists.
-    pub async fn key(&self, key: Bytes) -> Result<Option<KeyValue>, MigrateError> {
-        let range = pb::RangeRequest {
-            key,
-            ..Default::default()
-        };
-        let reply = self.send(RPC_TIMEOUT, range, |channel, request| async move {
-            let client = KvClient::new(channel);
-            let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
-            client.range(request).await
-        });
-        Ok(reply.await?.kvs.pop())
-    }
-
-    /// Sends a transaction, and returns whether its comparisons succeeded. The transaction must be
-    /// safe to retry.
-    pub async fn txn(&self, txn: pb::TxnRequest) -> Result<bool, MigrateError> {
-        let reply = self.send(RPC_TIMEOUT, txn, |channel, request| async move {
-            KvClient::new(channel).txn(request).await
-        });
-        Ok(reply.await?.succeeded)
     }
 
     /// The IDs of all leases.
@@ -482,7 +454,7 @@ mod tests {
                 (Some("UserList" | "RoleList"), _) => {
                     // A response without fields.
                     let done = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(0))]);
-                    let body = Full::new(Bytes::from_static(&[0; 5]));
+                    let body = Full::new(bytes::Bytes::from_static(&[0; 5]));
                     let body = body.with_trailers(future::ready(Some(Ok(done))));
                     let answer = http::Response::builder()
                         .header("content-type", "application/grpc")

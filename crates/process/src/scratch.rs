@@ -3,7 +3,7 @@
 //! Only their owner can enter them. They are removed on drop, and before a signal ends the process.
 //! No process can act on SIGKILL, so each new directory also removes those that no process uses.
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use signal_hook::{
     consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM},
     flag, low_level,
@@ -92,6 +92,15 @@ impl Drop for Scratch {
             paths.retain(|it| *it != self.path);
         }
     }
+}
+
+/// Lets `work` finish before a signal ends the process, once a [`Scratch`] has been created. `work`
+/// must not create or drop one.
+pub fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
+    let directories = DIRECTORIES.lock();
+    let result = work();
+    MutexGuard::unlock_fair(directories);
+    result
 }
 
 /// Removes a directory that a killed process of this user has left. An empty one may be so new that

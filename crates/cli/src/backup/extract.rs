@@ -1,10 +1,9 @@
 //! `backup extract`: recovers the keys under a prefix from a backup.
 
-use super::{IdentityFlag, MomentFlags, Recovery};
-use crate::{failure::Failure, source::SourceFlags};
+use super::{IdentityFlag, MomentFlags, Recovery, into::PutInto};
+use crate::{failure::Failure, remote::ClusterFlags, source::SourceFlags};
 use anyhow::anyhow;
 use clap::{Args, ValueEnum};
-use prost::Message as _;
 use std::{
     collections::BTreeMap,
     fs,
@@ -13,14 +12,14 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_backup::Location;
-use sternpost_migrate::PutBack;
 use sternpost_proto::mvccpb::KeyValue;
 
 /// Recover the keys under a prefix from a backup, as of a point in time
 ///
 /// Prints the keys, writes them to files, or puts them into a running cluster. --into is a dry run
-/// unless you pass --dry-run=false. The command does not delete keys that were created after the
-/// point in time. With --into or --as=commands, it skips keys that had a lease, such as locks.
+/// unless you pass --dry-run=false. It creates the keys that are missing, and deletes none. With
+/// --into or --as=commands, the command skips keys that had a lease, such as locks. To revert one
+/// mistake, `undo` is simpler.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -56,6 +55,9 @@ pub struct Extract {
     #[arg(long, value_name = "true|false", default_value = "true", num_args = 0..=1,
         require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     dry_run: bool,
+    /// With --into: also replace keys that have another value, which loses their newer writes
+    #[arg(long, requires = "into")]
+    overwrite: bool,
     /// Also put keys that had a lease. They are put without a lease, so they never expire
     #[arg(long)]
     include_leased: bool,
@@ -77,10 +79,10 @@ impl Extract {
     pub fn run(&self) -> Result<String, Failure> {
         let argument = |error| Failure::Arguments(format!("--url: {error}"));
         Location::parse(self.url()).map_err(argument)?;
-        let cluster = self
-            .into
-            .as_ref()
-            .map(|into| self.source.options("--into", into));
+        let cluster = self.into.as_ref().map(|into| {
+            let urls = self.source.options("--into", into)?.urls;
+            ClusterFlags::of(urls, self.source.clone()).open()
+        });
         let cluster = cluster.transpose().map_err(Failure::arguments)?;
         let mut keys = self.keys().map_err(Failure::work)?;
         let puts = cluster.is_some() || self.to.is_none() && matches!(self.form, Form::Commands);
@@ -88,16 +90,11 @@ impl Extract {
             skip_leased(&mut keys);
         }
         if let Some(cluster) = cluster {
-            let mut on_change = |change: PutBack, key: &[u8]| {
-                println!("{}\t{}", change.name(), printable(key));
+            let into = PutInto {
+                is_dry_run: self.dry_run,
+                overwrites: self.overwrite,
             };
-            let changed =
-                sternpost_migrate::put_back(&cluster, &keys, self.dry_run, &mut on_change);
-            let changed = changed.map_err(Failure::work)?;
-            return Ok(match self.dry_run {
-                true => format!("{changed} keys would change: pass --dry-run=false to apply\n"),
-                false => format!("{changed} keys changed\n"),
-            });
+            return into.put(&cluster, keys).map_err(Failure::work);
         }
         let written = match &self.to {
             Some(directory) => write_files(directory, &self.prefix, &keys),
@@ -119,7 +116,10 @@ impl Extract {
         let mut recovery = Recovery::open(&source, self.moment.moment())?;
         let mut keys = BTreeMap::new();
         let prefix = self.prefix.as_bytes();
-        recovery.each_row(&mut |row, value| apply(&mut keys, prefix, row, value))?;
+        recovery.each_change(&mut |changed, _| {
+            apply(&mut keys, prefix, changed);
+            Ok(())
+        })?;
         eprintln!("{}", recovery.summary());
         Ok(keys.into_values().collect())
     }
@@ -135,25 +135,14 @@ fn skip_leased(keys: &mut Vec<KeyValue>) {
     }
 }
 
-/// Applies one row of etcd's `key` bucket (a put or a deletion) to `keys`, if the changed key
-/// starts with `prefix`.
-fn apply(
-    keys: &mut BTreeMap<Vec<u8>, KeyValue>,
-    prefix: &[u8],
-    row: &[u8],
-    value: &[u8],
-) -> anyhow::Result<()> {
-    let changed = KeyValue::decode(value)?;
-    // The row without a key only records that a restore has raised the revision.
-    if changed.key.is_empty() || !changed.key.starts_with(prefix) {
-        return Ok(());
+/// Applies a put or a deletion to `keys`, if the changed key starts with `prefix`.
+fn apply(keys: &mut BTreeMap<Vec<u8>, KeyValue>, prefix: &[u8], changed: KeyValue) {
+    if changed.key.starts_with(prefix) {
+        match changed.version {
+            0 => keys.remove(&changed.key[..]),
+            _ => keys.insert(changed.key.to_vec(), changed),
+        };
     }
-    match row.last() {
-        // The suffix `t` marks a tombstone.
-        Some(b't') if row.len() == 18 => keys.remove(&changed.key[..]),
-        _ => keys.insert(changed.key.to_vec(), changed),
-    };
-    Ok(())
 }
 
 fn print(form: Form, keys: &[KeyValue], out: &mut dyn Write) -> io::Result<()> {
@@ -206,16 +195,6 @@ fn quoted(key: &[u8]) -> String {
             format!("$'{}'", bytes.collect::<String>())
         }
     }
-}
-
-/// Formats a key for display. Control characters are escaped so they can't affect the terminal.
-fn printable(key: &[u8]) -> String {
-    let text = String::from_utf8_lossy(key);
-    let escaped = text.chars().map(|character| match character.is_control() {
-        true => character.escape_default().to_string(),
-        false => character.to_string(),
-    });
-    escaped.collect()
 }
 
 /// Writes each value to a file. The file name is the key without the prefix. All bytes except ASCII
@@ -301,7 +280,6 @@ mod tests {
             command,
             "printf %s AHZhbHVl | base64 -d | etcdctl put -- '-key'"
         );
-        assert_eq!(printable(b"a\x1b[2Jb"), r"a\u{1b}[2Jb");
     }
 
     #[test]
@@ -351,31 +329,25 @@ mod tests {
     }
 
     #[test]
-    fn rows_change_only_keys_below_the_prefix() {
+    fn changes_apply_only_below_the_prefix() {
         let mut keys = BTreeMap::new();
-        let deletion = [&[0; 17][..], b"t"].concat();
-        let mut change = |row: &[u8], key: &'static [u8]| {
-            let value = kv(key, b"v").encode_to_vec();
-            apply(&mut keys, b"/x/", row, &value).unwrap();
-        };
-        for key in [&b"/x/a"[..], b"/x/b", b"/y/a"] {
-            change(&[0; 17], key);
+        for (key, version) in [(b"/x/a", 1), (b"/x/b", 1), (b"/y/a", 1), (b"/x/a", 0)] {
+            let changed = KeyValue {
+                version,
+                ..kv(key, b"v")
+            };
+            apply(&mut keys, b"/x/", changed);
         }
-        change(&deletion, b"/x/a");
         assert_eq!(keys.into_keys().collect::<Vec<_>>(), [b"/x/b"]);
     }
 
     #[test]
-    fn neither_a_raised_revision_nor_a_lock_is_put_back() {
-        let mut keys = BTreeMap::new();
+    fn a_lock_is_not_put_back() {
         let lock = KeyValue {
             lease: 7,
             ..kv(b"lock", b"")
         };
-        for row in [kv(b"", b""), kv(b"config", b"v"), lock] {
-            apply(&mut keys, b"", &[0; 17], &row.encode_to_vec()).unwrap();
-        }
-        let mut keys = keys.into_values().collect();
+        let mut keys = vec![kv(b"config", b"v"), lock];
         skip_leased(&mut keys);
         assert_eq!(keys, [kv(b"config", b"v")]);
     }

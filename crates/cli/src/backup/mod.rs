@@ -2,6 +2,7 @@
 
 mod extract;
 mod flags;
+mod into;
 mod list;
 mod prune;
 mod recovery;
@@ -9,7 +10,7 @@ mod save;
 mod source;
 mod verify;
 
-pub use flags::{IdentityFlag, MomentFlags};
+pub use flags::{IdentityFlag, MomentFlags, TimelineFlag};
 pub use recovery::Recovery;
 
 use super::{
@@ -20,7 +21,6 @@ use anyhow::anyhow;
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use extract::Extract;
-use flags::TimelineFlag;
 use list::List;
 use prune::Prune;
 use save::Save;

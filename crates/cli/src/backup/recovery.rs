@@ -4,6 +4,7 @@ use super::{Backups, source::print_warnings, taken_at};
 use crate::progress::progress;
 use anyhow::{anyhow, bail};
 use chrono::Utc;
+use prost::Message as _;
 use std::path::Path;
 use sternpost_backup::{
     Backup, Base, Change, Context, FetchError, Reached, Replay, RestoreGoal, RestorePlan, Timeline,
@@ -11,7 +12,7 @@ use sternpost_backup::{
 };
 use sternpost_datadir::snapshot::{self, Compactions, File, NoSpace};
 use sternpost_process::scratch::Scratch;
-use sternpost_proto::internal::timeline::Cause;
+use sternpost_proto::{internal::timeline::Cause, mvccpb::KeyValue};
 use sternpost_storage::{HashKv, Importer, StatePoint};
 
 /// The number of rows that are hashed in one step.
@@ -96,15 +97,29 @@ impl<'a> Recovery<'a> {
         replay.finish(store).map_err(anyhow::Error::from)
     }
 
-    /// Calls `visit` on the rows of etcd's bucket `key`, up to the target.
-    pub fn each_row(
+    /// Calls `visit` on each put and deletion up to the target, with its time if the archive has
+    /// that. A deletion has version 0.
+    pub fn each_change(
         &mut self,
-        visit: &mut impl FnMut(&[u8], &[u8]) -> anyhow::Result<()>,
+        visit: &mut impl FnMut(KeyValue, Option<i64>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        self.base.file.each(b"key", visit)?;
+        let mut row = |row: &[u8], value: &[u8], times: &[(i64, i64)]| {
+            let Some(changed) = change_of(row, value)? else {
+                return Ok(());
+            };
+            let seen = times.partition_point(|(revision, _)| *revision < changed.mod_revision);
+            visit(changed, times.get(seen).map(|(_, millis)| *millis))
+        };
+        let file = &self.base.file;
+        file.each(b"key", &mut |key: &[u8], value: &[u8]| row(key, value, &[]))?;
+        let mut times = Vec::new();
         self.follow(|changes| {
             changes.iter().try_for_each(|change| match change {
-                Change::Row(row) => visit(&row.key, &row.value),
+                Change::Row(it) => row(&it.key, &it.value, &times),
+                Change::Times(next) => {
+                    times.clone_from(next);
+                    Ok(())
+                }
                 _ => Ok(()),
             })
         })
@@ -143,6 +158,18 @@ impl<'a> Recovery<'a> {
         (self.reached, self.reached_unix_millis) = (point, unix_millis);
         Ok(())
     }
+}
+
+/// Decodes a row of etcd's bucket `key`. The row without a key only records that a restore has
+/// raised the revision.
+fn change_of(row: &[u8], value: &[u8]) -> anyhow::Result<Option<KeyValue>> {
+    let mut changed = KeyValue::decode(value)?;
+    changed.mod_revision = row.first_chunk().map_or(0, |it| i64::from_be_bytes(*it));
+    // The suffix `t` marks a tombstone.
+    if row.get(17) == Some(&b't') {
+        changed.version = 0;
+    }
+    Ok(Some(changed).filter(|it| !it.key.is_empty()))
 }
 
 /// Downloads a snapshot to a file that is deleted when it is closed.
@@ -194,5 +221,27 @@ pub fn hash_kv(store: &mut Importer, compactions: Compactions) -> anyhow::Result
         if let Some(hash) = task.step(HASH_STEP_ROWS)? {
             return Ok(hash);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tombstone_has_version_zero_and_a_raised_revision_is_no_change() {
+        let decoded = |key: &'static [u8], suffix: &[u8]| {
+            let kv = KeyValue {
+                key: key.into(),
+                version: 3,
+                ..KeyValue::default()
+            };
+            let row = [&7_i64.to_be_bytes()[..], &[0; 9], suffix].concat();
+            let changed = change_of(&row, &kv.encode_to_vec()).unwrap();
+            changed.map(|it| (it.mod_revision, it.version))
+        };
+        assert_eq!(decoded(b"k", b""), Some((7, 3)));
+        assert_eq!(decoded(b"k", b"t"), Some((7, 0)));
+        assert_eq!(decoded(b"", b""), None);
     }
 }

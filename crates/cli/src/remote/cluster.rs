@@ -1,9 +1,10 @@
 //! The settings that all connections of a command share.
 
-use super::{Endpoint, RemoteError, dial::Dialer};
+use super::{Endpoint, KeyError, RemoteError, dial::Dialer};
 use anyhow::anyhow;
 use std::{sync::Arc, time::Duration};
 use sternpost_migrate::Login;
+use sternpost_proto::etcdserverpb::RangeRequest;
 use sternpost_raft::peer::GrpcTransport;
 
 /// A running cluster, and the credentials for it.
@@ -33,7 +34,22 @@ impl RemoteCluster {
     }
 }
 
-impl Endpoints<'_> {
+impl<'a> Endpoints<'a> {
+    /// The first endpoint that serves linearizable reads.
+    pub async fn first_serving(self) -> anyhow::Result<Endpoint<'a>> {
+        let read = RangeRequest {
+            key: vec![0].into(),
+            ..Default::default()
+        };
+        let serves = async |it: &Endpoint<'_>| match it.probe(read.clone()).await {
+            Ok(_) | Err(KeyError::Denied) => Ok(it.url.to_owned()),
+            Err(error) => Err(RemoteError::Failed(error.to_string())),
+        };
+        let url = self.ask(serves).await?;
+        let found = self.0.into_iter().find(|it| it.url == url);
+        Ok(found.expect("one of them has answered"))
+    }
+
     /// Asks the endpoints in turn, until one answers.
     pub async fn ask<T>(
         &self,

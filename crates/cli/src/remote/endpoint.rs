@@ -41,6 +41,11 @@ impl<'a> Endpoint<'a> {
         }
     }
 
+    /// The URL of the member.
+    pub fn url(&self) -> &'a str {
+        self.url
+    }
+
     /// Sends a request. If it lacks a valid token, logs in and sends it once more.
     pub(super) async fn call<Q: Clone, A>(
         &self,

@@ -16,7 +16,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const KEEPALIVE_MIN: Duration = Duration::from_secs(6);
 
 /// The endpoints of a running cluster, and the credentials for it.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Options of etcdctl, each also as a variable such as ETCDCTL_CACERT")]
 pub struct ClusterFlags {
     /// Client URLs, separated by commas; can be repeated [default: 127.0.0.1:2379]
@@ -71,6 +71,15 @@ pub struct ClusterFlags {
 }
 
 impl ClusterFlags {
+    /// The flags of a command that names the endpoints in its own way.
+    pub fn of(endpoints: Vec<String>, credentials: SourceFlags) -> Self {
+        Self {
+            endpoints,
+            credentials,
+            ..Self::default()
+        }
+    }
+
     /// Reads the variables and the TLS files. Doesn't connect yet.
     pub fn open(&self) -> anyhow::Result<RemoteCluster> {
         let time = |flag, variable: &str, default| {

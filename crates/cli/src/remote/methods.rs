@@ -1,4 +1,4 @@
-//! The requests that the commands send. None of them changes keys.
+//! The requests that inspect a member. None of them changes keys.
 
 use super::{cause::RemoteError, endpoint::Endpoint};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, transport::Channel};
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// A member observes itself and probes the others for up to this long.
 const DIAGNOSIS_TIME: Duration = Duration::from_secs(5);
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 impl Endpoint<'_> {
     /// Sternpost's usage by prefix and by client.

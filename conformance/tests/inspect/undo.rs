@@ -1,0 +1,205 @@
+//! `history` and `undo` as an operator uses them, with Sternpost and with etcd.
+
+use super::undo_model::{delete, put, txn};
+use super::{LIMIT, etcdctl, json, put_all, server, sternpost};
+use sternpost_conformance::target::{Kind, Plan, Target};
+use sternpost_conformance::{snapshots::ToolOutput, wait};
+
+const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
+
+fn run(target: &Target, line: &str) -> ToolOutput {
+    sternpost(&format!("{line} --endpoints {}", target.endpoint()))
+}
+
+fn done(target: &Target, line: &str) -> String {
+    let output = run(target, line);
+    assert_eq!(output.code, 0, "{line}: {}", output.errors);
+    output.answer
+}
+
+fn assert_fails(target: &Target, line: &str, cause: &str) {
+    let output = run(target, line);
+    assert!(
+        output.code == 1 && output.errors.contains(cause),
+        "{line}: {output:?}"
+    );
+}
+
+/// Runs etcdctl's commands, and returns the words that the last one prints.
+fn ctl(target: &Target, lines: &str) -> String {
+    let mut output = String::new();
+    for line in lines.split("; ") {
+        output = etcdctl(target.endpoint(), line);
+    }
+    Vec::from_iter(output.split_whitespace()).join(" ")
+}
+
+#[test]
+fn a_deleted_prefix_is_found_and_put_back() {
+    for kind in KINDS {
+        let target = Target::fresh(kind);
+        ctl(
+            &target,
+            "put /a 1; put /b\x1b[2J 2; put /c 3; put /d 4; put other 5",
+        );
+        ctl(&target, "del --prefix /; put /c new; put /d new; del /d");
+        assert_eq!(
+            done(&target, "history /a"),
+            "7, -, 0 put, 1 deleted, 4 in the whole store, /a\n\
+             2, -, 1 put, 0 deleted, 1 in the whole store, /a\n"
+        );
+        let listed = json(&done(&target, "history --prefix / --limit 4 -w json"));
+        assert_eq!(listed[3]["deletions"], 4, "{listed}");
+        assert_eq!(listed[3]["keys"][1], r"/b\u{1b}[2J");
+        assert_fails(&target, "undo 7", "nothing was changed");
+        assert_fails(&target, "undo 99 --yes", "only at revision 10");
+        assert_fails(&target, "undo 6 --prefix / --yes", "none of these keys");
+        let report = done(&target, "undo 7 --yes");
+        assert!(report.contains("skip (changed since)\t/d\n") && !report.contains('\x1b'));
+        assert!(report.contains("2 keys reverted, 0 were as before already, 2 skipped"));
+        ctl(&target, "del /a");
+        assert!(done(&target, "undo 7 --yes").contains("0 keys reverted, 1 were as before"));
+        assert_eq!(ctl(&target, "get --prefix / --print-value-only"), "2 new");
+        ctl(&target, "compact 7");
+        assert_fails(&target, "undo 7 --yes", "compacted: name the backups");
+    }
+}
+
+#[test]
+fn a_key_gets_its_lease_back_or_is_skipped() {
+    for kind in KINDS {
+        let target = Target::fresh(kind);
+        let id = ctl(&target, "lease grant 600");
+        let id = id.split(' ').nth(1).unwrap();
+        ctl(&target, &format!("put lock 1 --lease {id}; del lock"));
+        done(&target, "undo 3 --yes");
+        assert_eq!(ctl(&target, &format!("lease revoke {id}; get lock")), "");
+        assert!(done(&target, "undo 5 --yes").contains("skip (its lease has ended)\tlock"));
+        assert_eq!(ctl(&target, "get lock"), "");
+        done(&target, "undo 5 --yes --include-leased");
+        assert_eq!(ctl(&target, "get lock"), "lock 1");
+    }
+}
+
+#[test]
+fn a_user_needs_only_the_permission_for_the_keys() {
+    for kind in KINDS {
+        let target = Plan::new(kind).flag("--bcrypt-cost=4").start();
+        ctl(&target, "put /app/a 1; put /secret 2; del --prefix /");
+        ctl(
+            &target,
+            "user add app:app; role add app; user grant-role app app",
+        );
+        ctl(
+            &target,
+            "role grant-permission app --prefix readwrite /app/",
+        );
+        ctl(&target, "user add root:root; auth enable");
+        let listed = done(&target, "history --prefix /app/ --user app:app --limit 1");
+        assert_eq!(listed, "4, -, 0 put, 1 deleted, -, /app/a\n");
+        assert_fails(
+            &target,
+            "history /secret --user app:app",
+            "permission denied",
+        );
+        assert_fails(&target, "undo 4 --yes --user app:app", "add --prefix");
+        done(&target, "undo 4 --yes --prefix /app/ --user app:app");
+        assert_eq!(ctl(&target, "get --prefix / --user root:root"), "/app/a 1");
+    }
+}
+
+#[test]
+fn a_key_that_the_user_may_not_write_stops_no_other() {
+    let target = server("--bcrypt-cost=4").start();
+    ctl(&target, "put /a 1; put /b 2; put /c 3; del --prefix /");
+    ctl(
+        &target,
+        "user add app:app; role add app; user grant-role app app",
+    );
+    ctl(
+        &target,
+        "role grant-permission app --prefix read /; role grant-permission app write /c",
+    );
+    ctl(&target, "user add root:root; auth enable");
+    assert_fails(
+        &target,
+        "undo 5 --yes --prefix / --user app:app",
+        "1 keys reverted",
+    );
+    assert_eq!(ctl(&target, "get --prefix / --user root:root"), "/c 3");
+}
+
+#[tokio::test]
+async fn a_key_that_one_revision_deleted_and_put_gets_its_value_back() {
+    for kind in KINDS {
+        let target = Target::fresh(kind);
+        ctl(&target, "put /a old");
+        let requests = vec![delete("/", "\0"), put("/a", "new", 0)];
+        assert_eq!(txn(&target.client().await, requests).await, 3);
+        assert!(done(&target, "undo 3 --yes").starts_with("revert\t/a\nrevision 3 deleted 0"));
+        assert_eq!(ctl(&target, "get /a"), "/a old");
+    }
+}
+
+#[tokio::test]
+async fn a_revision_beyond_the_limits_of_one_message_is_undone() {
+    for kind in KINDS {
+        let plan = Plan::new(kind).without_fsync();
+        let target = plan.flag("--max-request-bytes=150000").start();
+        let keys = (0..3000).map(|nth| (format!("k{nth}"), 1000));
+        put_all(&target.client().await, keys).await;
+        let deleted = json(&etcdctl(target.endpoint(), "del --prefix k -w json"));
+        let report = done(
+            &target,
+            &format!("undo {} --yes", deleted["header"]["revision"]),
+        );
+        assert!(report.contains("\n3000 keys reverted"), "{report}");
+    }
+}
+
+#[test]
+fn the_backups_stand_in_for_a_compacted_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("--url {}", dir.path().display());
+    let flags = format!(
+        "--sternpost-backup-url={} --sternpost-backup-archive-interval=1s",
+        dir.path().display()
+    );
+    let target = server(&flags).start();
+    let wait_for = |text: &str| {
+        let line = format!("backup extract {url} --prefix /");
+        wait::until(text, LIMIT, || {
+            sternpost(&line).errors.contains(text).then_some(())
+        });
+    };
+    wait_for("at revision 1 ");
+    ctl(
+        &target,
+        "put /a 1; put /b 2; put /c 3; del --prefix /; put /b new",
+    );
+    ctl(&target, "put /c new; del /c; compact 8");
+    wait_for("at revision 8 ");
+    done(&target, &format!("backup save {url}"));
+    let listed = json(&done(&target, &format!("history /a {url} -w json")));
+    assert!(
+        listed[0]["revision"] == 5 && listed[1]["time"].is_string(),
+        "{listed}"
+    );
+    let other = Target::fresh(Kind::Sternpost);
+    assert_fails(
+        &other,
+        &format!("history /a {url}"),
+        "no backups of the cluster",
+    );
+    done(&target, &format!("undo 5 {url} --yes"));
+    assert_eq!(ctl(&target, "get --prefix /"), "/a 1 /b new");
+
+    let extract = format!(
+        "backup extract {url} --prefix / --at-revision 4 --dry-run=false --into {}",
+        target.endpoint()
+    );
+    for (flag, expected) in [("", "/a 1 /b new /c 3"), ("--overwrite", "/a 1 /b 2 /c 3")] {
+        assert_eq!(sternpost(&format!("{extract} {flag}")).code, 0);
+        assert_eq!(ctl(&target, "get --prefix /"), expected);
+    }
+}

@@ -1,0 +1,88 @@
+//! The history that a running cluster still has. Uses only etcd's API.
+
+use super::{Change, Keys};
+use crate::remote::{Endpoint, Feed, KeyError, RemoteCluster};
+use sternpost_proto::etcdserverpb::{self as pb, watch_create_request::FilterType};
+
+/// A member of a running cluster.
+pub struct Live<'a> {
+    /// Its client.
+    pub endpoint: Endpoint<'a>,
+}
+
+/// The changes of some keys, in the order of their revisions.
+pub struct Changes(Feed);
+
+impl<'a> Live<'a> {
+    /// Connects to the first endpoint that serves.
+    pub async fn connect(cluster: &'a RemoteCluster) -> anyhow::Result<Self> {
+        let endpoint = cluster.endpoints().first_serving().await?;
+        endpoint.check_progress_is_exact().await?;
+        Ok(Self { endpoint })
+    }
+
+    /// Checks that the user can read the keys at a revision, or now if it is 0. The header has the
+    /// current revision.
+    pub async fn probe(&self, keys: &Keys, revision: i64) -> Result<pb::ResponseHeader, KeyError> {
+        let (key, range_end) = keys.bounds();
+        let range = pb::RangeRequest {
+            key: key.into(),
+            range_end: range_end.into(),
+            revision,
+            ..Default::default()
+        };
+        self.endpoint.probe(range).await
+    }
+
+    /// All changes from a revision on.
+    pub async fn changes(&self, keys: &Keys, from: i64) -> Result<Changes, KeyError> {
+        self.open(watch(keys, from)).await
+    }
+
+    /// All changes from a revision on, with the states before them.
+    pub async fn differences(&self, keys: &Keys, from: i64) -> Result<Changes, KeyError> {
+        // At the compacted revision itself, a watch starts but lacks the earlier states.
+        self.probe(keys, from - 1).await?;
+        let request = pb::WatchCreateRequest {
+            prev_kv: true,
+            ..watch(keys, from)
+        };
+        self.open(request).await
+    }
+
+    /// The deletions from a revision on.
+    pub async fn deletions(&self, keys: &Keys, from: i64) -> Result<Changes, KeyError> {
+        // Some versions of etcd drop the deletions of the compacted revision itself.
+        self.probe(keys, from - 1).await?;
+        let request = pb::WatchCreateRequest {
+            filters: vec![FilterType::Noput.into()],
+            ..watch(keys, from)
+        };
+        self.open(request).await
+    }
+
+    async fn open(&self, request: pb::WatchCreateRequest) -> Result<Changes, KeyError> {
+        self.endpoint.feed(request).await.map(Changes)
+    }
+}
+
+impl Changes {
+    /// Visits all changes up to the revision `last`, and possibly later ones.
+    pub async fn read_to(
+        &mut self,
+        last: i64,
+        mut visit: impl FnMut(Change) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.0.read_to(last, |it| visit(Change::of(it))).await
+    }
+}
+
+fn watch(keys: &Keys, start_revision: i64) -> pb::WatchCreateRequest {
+    let (key, range_end) = keys.bounds();
+    pb::WatchCreateRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        start_revision,
+        ..Default::default()
+    }
+}
