@@ -21,11 +21,11 @@ export function pod(image) {
   return `k8s\0${field(1, field(1, "v1"), field(2, "Pod"))}${field(2, metadata, spec, field(3, field(1, "Running")))}`;
 }
 
-/** Starts a member for each console mode. They end with the tests. */
+/** Starts a member for each console mode. They end with the tests. A flag may be a function of the host. */
 export async function startCluster(modes, moreFlags = {}) {
   const dir = mkdtempSync(`${tmpdir()}/console-`);
   const hosts = modes.map((_, nth) => `http://127.251.${process.pid % 250}.${nth + 1}`);
-  const members = hosts.map((host, nth) => {
+  const start = (host, nth) => {
     const flags = {
       name: `etcd-${nth}`,
       "data-dir": `${dir}/${nth}`,
@@ -39,8 +39,9 @@ export async function startCluster(modes, moreFlags = {}) {
       "auth-token-ttl": 3600,
       ...moreFlags,
     };
-    return spawn(process.env.STERNPOST_BIN, Object.entries(flags).map(([name, value]) => `--${name}=${value}`));
-  });
+    return spawn(process.env.STERNPOST_BIN, Object.entries(flags).map(([name, value]) => `--${name}=${typeof value === "function" ? value(host) : value}`));
+  };
+  const members = hosts.map(start);
   process.on("exit", () => members.forEach((member) => member.kill("SIGKILL")));
   after(async () => {
     await Promise.all(members.map((member) => member.kill("SIGKILL") && once(member, "exit")));
@@ -52,7 +53,11 @@ export async function startCluster(modes, moreFlags = {}) {
   };
   const serves = (member) => (resolve) => createInterface(member.stderr).on("line", (line) => line.includes("ready to serve") && resolve());
   await Promise.all(members.flatMap((member) => [new Promise(votes(member)), new Promise(serves(member))]));
-  return { dir, ...client(hosts.map((host) => `${host}:12379`)) };
+  const restart = async (nth) => {
+    await (members[nth].kill() && once(members[nth], "exit"));
+    await new Promise(serves((members[nth] = start(hosts[nth], nth))));
+  };
+  return { dir, members, restart, ...client(hosts.map((host) => `${host}:12379`)) };
 }
 
 function client(urls) {
@@ -87,8 +92,8 @@ const browser = await chromium.launch({ executablePath, args: ["--disable-quic",
 after(() => browser.close());
 
 /** Opens the console, signed in if there is a user. Script errors, policy violations and foreign requests fail the test. */
-export async function openConsole(test, url, user) {
-  const page = await browser.newPage({ viewport: { width: 1100, height: 600 }, permissions: ["clipboard-read", "clipboard-write"] });
+export async function openConsole(test, url, user, options = {}) {
+  const page = await browser.newPage({ viewport: { width: 1100, height: 600 }, permissions: ["clipboard-read", "clipboard-write"], ...options });
   page.setDefaultTimeout(90_000);
   const faults = [];
   page.on("pageerror", (error) => faults.push(error.stack));

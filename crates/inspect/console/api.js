@@ -4,6 +4,9 @@
 // A reverse proxy may serve several clusters at one origin, which must not get each other's tokens.
 const TOKEN = `sternpost-token ${location.pathname}`;
 
+/** A member that hangs never fails a call. */
+export const ANSWER_TIMEOUT_MS = 20_000;
+
 /** @type {() => Promise<void>} */
 let askToSignIn;
 /** @type {Promise<void> | undefined} */
@@ -22,15 +25,20 @@ export const isDenied = (error) => messageOf(error).includes("permission denied"
 
 /** @typedef {(method: string, request: object, signal?: AbortSignal) => Promise<Response>} Post */
 
-/** @type {Post} */
+/** A caller with a signal decides itself how long to wait. @type {Post} */
 async function postOnce(method, request, signal) {
   const token = method !== "Authenticate" && sessionStorage.getItem(TOKEN);
   const headers = { "sternpost-console": "1", ...(token && { authorization: token }) };
-  const response = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(request), signal });
+  const response = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(request), signal: signal ?? AbortSignal.timeout(ANSWER_TIMEOUT_MS) }).catch((error) => {
+    if (signal?.aborted) throw error;
+    throw new Error("The member doesn't answer. If you have sent a change, it may still take effect.", { cause: error });
+  });
   if (response.ok) return response;
   if (response.status === 413) throw new RangeError("The request is too large for the reverse proxy: raise its limit for request bodies.");
   const failure = await response.json().catch(() => ({}));
-  throw new Error((failure.error?.message ?? failure.message) || `HTTP status ${response.status}`);
+  const message = (failure.error?.message ?? failure.message) || `HTTP status ${response.status}`;
+  if (/request is too large|larger than max/.test(message)) throw new RangeError("The value is too large for the server: shorten it, or raise --max-request-bytes.");
+  throw new Error(message);
 }
 
 /** A request with an expired token has no effect, so it is repeated after the sign-in. @type {Post} */
@@ -80,15 +88,16 @@ export async function* stream(method, request, signal) {
 }
 
 /**
- * Yields the events of each watch response until `signal` aborts. The first list is empty.
+ * Yields the responses of a watch until `signal` aborts. If the history is compacted, the last one says so.
  * @param {object} request @param {AbortSignal} signal
  */
 export async function* watch(request, signal) {
   // A watch reports an expired token only inside its stream.
   await call("Session", {}, signal);
   for await (const result of stream("Watch", { create_request: request }, signal)) {
-    if (result.canceled) throw new Error(result.cancel_reason ?? "A compaction has cancelled the watch.");
-    yield result.events ?? [];
+    if (result.canceled && !result.compact_revision) throw new Error(result.cancel_reason);
+    yield result;
+    if (result.canceled) return;
   }
   throw new Error("The server has ended the watch.");
 }

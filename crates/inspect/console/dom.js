@@ -36,12 +36,15 @@ async function handle(event, handler) {
   await handler(event);
 }
 
-/** Replaces the children. Lists are flattened, and `false` and `undefined` are left out. */
+/** Replaces the children, and keeps the scroll positions of tables. Lists are flattened, and `false` and `undefined` are left out. */
 export function fill(element, ...children) {
   // A call with too many arguments overflows the stack.
   const fragment = new DocumentFragment();
   for (const child of children.flat(Infinity)) if (child !== false && child !== undefined) fragment.append(child);
+  const tables = () => [...element.querySelectorAll(".scroll")];
+  const positions = tables().map((it) => it.scrollLeft);
   element.replaceChildren(fragment);
+  if (positions.some(Boolean)) tables().forEach((it, at) => (it.scrollLeft = positions[at] ?? 0));
   return element;
 }
 

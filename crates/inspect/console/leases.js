@@ -2,10 +2,12 @@
 
 import { call, stream } from "./api.js";
 import { ask, change, field, input, integer } from "./dialog.js";
-import { address, button, card, data, h, link, note, pagedTable, reload, row, toast } from "./dom.js";
+import { address, button, card, data, fill, h, link, note, pagedTable, reload, row, toast } from "./dom.js";
+import { poll } from "./poll.js";
 import { count, id, number, unescaped } from "./text.js";
 
 const KEYS_SHOWN = 3;
+const COUNTDOWN_MS = 1000;
 
 /** @param {Responses["LeaseTimeToLive"]} lease */
 const timeLeft = ({ TTL = "0", grantedTTL }) => (Number(TTL) < 0 ? "expired" : `${number(Number(TTL))} of ${number(Number(grantedTTL))} s`);
@@ -58,17 +60,28 @@ export async function leases(_, session, signal) {
     return [link("lease", ID, id(ID)), timeLeft(times), [keys.slice(0, KEYS_SHOWN).map((key) => h("div", {}, link("key", atob(key)))), rest]];
   });
   const title = h("div", { class: "title" }, h("h1", {}, "Leases"), session.console_writes && button("New lease…", grant));
-  return [title, card(count(leases.length, "lease"), view)];
+  return [title, card(count(leases.length, "lease"), leases.length > 0 && note(`As of ${new Date().toLocaleTimeString()}.`), view)];
+}
+
+/** The console's links have decimal IDs, and etcdctl prints hexadecimal ones. @param {string} text */
+function parseId(text) {
+  if (/^-?\d{1,19}$/.test(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text)) return text;
+  if (/^(0x)?[\da-f]{1,16}$/i.test(text)) return String(BigInt.asIntN(64, BigInt(`0x${text.replace(/^0x/i, "")}`)));
+  throw new Error("This is not a lease ID: choose a lease on the page Leases.");
 }
 
 /** @type {Page} */
-export async function lease(ID, session, signal) {
+export async function lease(text, session, signal) {
+  const ID = parseId(text);
   const { keys = [], ...times } = await call("LeaseTimeToLive", { ID, keys: true }, signal);
-  const manages = session.console_writes && Number(times.TTL ?? 0) >= 0;
+  const lives = Number(times.TTL ?? 0) >= 0;
+  const manages = session.console_writes && lives;
+  const status = h("div", {}, note(`Time left: ${timeLeft(times)}`));
+  if (lives) poll(["LeaseTimeToLive", { ID }], COUNTDOWN_MS, signal, status, (now) => (Number(now.TTL) < 0 ? reload() : fill(status, note(`Time left: ${timeLeft(now)}`))));
   const view = await pagedTable(["Key"], keys, (/** @type {Base64} */ key) => [
     h("div", { class: "row quiet" }, link("key", atob(key)), manages && button("Detach…", () => detach(ID, key))),
   ]);
   const actions = manages && row(button("Renew", () => renew(ID)), button("Attach key…", () => attach(ID)), button("Revoke…", () => revoke(ID), "danger"));
   const title = h("div", { class: "title" }, h("h1", {}, `Lease ${id(ID)}`), actions);
-  return [title, note(`Time left: ${timeLeft(times)}`), card(count(keys.length, "key"), view)];
+  return [title, status, card(count(keys.length, "key"), view)];
 }

@@ -5,6 +5,9 @@ import { change, field, input, integer, select } from "./dialog.js";
 import { button, card, data, h, name, note, table } from "./dom.js";
 import { count, number, size, unescaped } from "./text.js";
 
+/** A new quota reads all keys of its prefix. */
+const QUOTA_TIMEOUT_MS = 600_000;
+
 /** @type {Record<string, string>} */
 const KINDS = { WRITES: "Writes per second", READ_BYTES: "Bytes read per second", QUOTA_BYTES: "Quota of bytes", QUOTA_KEYS: "Quota of keys" };
 
@@ -26,7 +29,7 @@ export function setLimit(initialClient = "") {
     const target = { client: client.value.trim(), prefix: btoa(unescaped(prefix.value)) };
     const chosen = Object.keys(KINDS)[kind.selectedIndex];
     const rule = { ...target, kind: chosen, limit: parseLimit(chosen, limit.value.trim()), only_warns: warns.checked };
-    return call("ChangeLimits", { set: [rule], lifetime_millis: Number(minutes.value) * 60_000 });
+    return call("ChangeLimits", { set: [rule], lifetime_millis: Number(minutes.value) * 60_000 }, AbortSignal.timeout(QUOTA_TIMEOUT_MS));
   };
   const fields = [field("Client", client), field("Prefix", prefix), field("Kind", kind), field("Limit", limit)];
   const options = [field("Minutes until a rate expires (optional)", minutes), field("Only warn", warns)];

@@ -60,6 +60,8 @@ function sidebar(session, page, argument) {
 async function content(signal) {
   try {
     const session = await currentSession(signal);
+    // A draft may contain what only its author may read.
+    if (user !== session.user) drafts.clear();
     user = session.user;
     const [, wanted, argument = ""] = location.hash.match(/^#(\w+)\/?(.*)$/) ?? [];
     const page = PAGES.has(wanted) ? wanted : session.is_admin ? "overview" : "keys";

@@ -1,10 +1,13 @@
 // Reads and describes the permissions of users and roles.
 
-import { call } from "./api.js";
+import { call, stream } from "./api.js";
 import { data, link } from "./dom.js";
 import { rangeOf } from "./text.js";
 
-/** @typedef {{ key: Bytes, isFolder: boolean }} Root A prefix or a single key. */
+/** @typedef {{ key: Bytes, isFolder: boolean, isCut?: boolean }} Root A prefix or a single key. A range may be cut after it. */
+
+/** The tree lists this many keys of a permission for a range. */
+const RANGE_KEYS_MAX = 2000;
 
 export const RIGHTS = { READ: "read", WRITE: "write", READWRITE: "read and write" };
 
@@ -22,12 +25,25 @@ export function describe({ permType = "READ", key = "", range_end = "" }) {
   return [`${right} from `, link("keys", first), end !== "\0" && [" up to ", data(end)]];
 }
 
+/** A range that is no prefix can't be browsed, so its keys are listed. @param {Permission} permission @returns {Promise<Root[]>} */
+async function rootsOf({ key = "", range_end }) {
+  if (!range_end || rangeOf(atob(key)).range_end === range_end) return [{ key: atob(key), isFolder: Boolean(range_end) }];
+  const parts = await Array.fromAsync(stream("RangeStream", { key, range_end, keys_only: true, limit: RANGE_KEYS_MAX + 1 }));
+  const keys = parts.flatMap((part) => part.range_response.kvs ?? []);
+  return keys.slice(0, RANGE_KEYS_MAX).map((it, at) => ({ key: atob(it.key), isFolder: false, isCut: at === RANGE_KEYS_MAX - 1 && keys.length > RANGE_KEYS_MAX }));
+}
+
 /** The prefixes and single keys that a user may read, without overlaps. @param {Session} session */
 export async function readableRoots(session) {
   const permissions = (await Promise.all((await rolesOf(session.user)).map(permissionsOf))).flat();
-  const all = permissions
-    .filter(({ permType, key, range_end }) => permType !== "WRITE" && key && (!range_end || rangeOf(atob(key)).range_end === range_end))
-    .map(({ key = "", range_end }) => ({ key: atob(key), isFolder: Boolean(range_end) }))
+  const all = (await Promise.all(permissions.filter(({ permType, key }) => permType !== "WRITE" && key).map(rootsOf)))
+    .flat()
     .sort((one, other) => (one.key === other.key ? Number(other.isFolder) - Number(one.isFolder) : one.key < other.key ? -1 : 1));
-  return all.filter(({ key }, at) => !all.slice(0, at).some((it) => (it.isFolder ? key.startsWith(it.key) : key === it.key)));
+  /** @type {Root[]} */
+  const roots = [];
+  for (const root of all) {
+    const last = roots.at(-1);
+    if (!last || !(last.isFolder ? root.key.startsWith(last.key) : root.key === last.key)) roots.push(root);
+  }
+  return roots;
 }

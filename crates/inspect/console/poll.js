@@ -1,11 +1,8 @@
 // Repeats a call while its page is open.
 
-import { call, messageOf } from "./api.js";
+import { ANSWER_TIMEOUT_MS, call, messageOf } from "./api.js";
 import { fill, h } from "./dom.js";
 import { visible } from "./text.js";
-
-/** A member that hangs never fails a call. */
-const ANSWER_TIMEOUT_MS = 20_000;
 
 /**
  * Repeats a call until the page is left. While it fails, `status` says that the page is out of date.

@@ -64,9 +64,10 @@ async function parse(file) {
 
 /**
  * Sends items in batches, which shrink if the server has lower limits.
- * @param {Item[]} items @param {(batch: Item[], done: number) => Promise<void>} send
+ * @template {{ key: Base64, value: Base64 }} T
+ * @param {T[]} items @param {(batch: T[], done: number) => Promise<void>} send
  */
-async function inBatches(items, send) {
+export async function inBatches(items, send) {
   for (let done = 0, keysMax = BATCH_KEYS; done < items.length; ) {
     let bytes = 0;
     const batch = items.slice(done, done + keysMax).filter(({ key, value }, at) => (bytes += 2 * key.length + value.length) <= BATCH_BYTES || at === 0);
@@ -74,7 +75,7 @@ async function inBatches(items, send) {
       await send(batch, done);
       done += batch.length;
     } catch (error) {
-      const isTooLarge = error instanceof RangeError || /etcdserver: .*(too many operations|too large)/.test(messageOf(error));
+      const isTooLarge = error instanceof RangeError || messageOf(error).includes("too many operations");
       if (batch.length === 1 || !isTooLarge) throw error;
       keysMax = batch.length >> 1;
     }

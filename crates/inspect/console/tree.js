@@ -29,6 +29,7 @@ export class Tree {
   #draws = 0;
   #list = h("div", { class: "tree" });
   #folder = h("span");
+  #searchAgain = () => {};
 
   /** @param {Session} session */
   constructor(session) {
@@ -38,8 +39,9 @@ export class Tree {
     this.element = h("nav", { class: "sidebar", "aria-label": "Key tree" }, this.#searchForm(results), this.#list, results);
   }
 
-  /** Drops the loaded levels, after a change. */
+  /** Drops the loaded levels and matches, after a change. */
   invalidate() {
+    this.#searchAgain();
     this.#levels = new Map();
   }
 
@@ -74,6 +76,7 @@ export class Tree {
       [results.hidden, this.#list.hidden] = [!text.value, Boolean(text.value)];
       fill(results, text.value && search(unescaped(text.value), roots, running.signal));
     };
+    this.#searchAgain = () => results.hidden || submit();
     text.addEventListener("input", () => text.value || submit());
     narrows.addEventListener("change", submit);
     return h("form", { role: "search", submit }, text, button("Refresh", reload), field(["Only in ", this.#folder], narrows));
@@ -114,12 +117,12 @@ export class Tree {
   }
 
   /** @param {TreeNode} node @param {Bytes} parent @param {number} depth @returns {Promise<HTMLElement>} */
-  async #item({ key, isFolder, entry }, parent, depth) {
+  async #item({ key, isFolder, isCut, entry }, parent, depth) {
     const figures = entry && [isFolder && count(entry.count, "key"), sizeOf(entry)].filter(Boolean).join(" · ");
     const label = link(isFolder ? "keys" : "key", key, [data(key.slice(parent.lastIndexOf("/") + 1) || key), h("small", {}, figures)]);
     label.title = escaped(key);
     if (key === this.#selected.key && isFolder === this.#selected.isFolder) label.setAttribute("aria-current", "page");
-    if (!isFolder) return h("li", {}, h("div", { class: "node leaf" }, label));
+    if (!isFolder) return h("li", {}, h("div", { class: "node leaf" }, label), isCut && note("More keys follow: list a prefix to see them."));
     const children = h("div", { class: "children" });
     const draw = async () => {
       const content = this.#expanded.has(key) && (await this.#branch(key, depth + 1));

@@ -87,10 +87,10 @@ interface Responses {
   Search: { keys?: Base64[]; examined?: string; count?: string; next?: Base64 };
   Session: Session;
   Traffic: Traffic;
-  Txn: { succeeded?: boolean; responses: { response_range: { kvs?: KeyValue[] } }[] };
+  Txn: { header: { revision: string }; succeeded?: boolean; responses: { response_range: { kvs?: KeyValue[] }; response_txn: { succeeded?: boolean } }[] };
   UserGet: { roles?: string[] };
   UserList: { users?: string[] };
-  Watch: { canceled?: boolean; cancel_reason?: string; events?: { type?: string; kv: KeyValue }[] };
+  Watch: { canceled?: boolean; cancel_reason?: string; compact_revision?: string; fragment?: boolean; events?: { kv: KeyValue; prev_kv?: KeyValue }[] };
   [method: string]: unknown;
 }
 

@@ -41,7 +41,7 @@ function treemap(root, children, open) {
   return h("div", { class: "treemap", "aria-hidden": true }, tiles);
 }
 
-function prefixes(wanted, counted) {
+function prefixes(wanted, counted, signal) {
   const named = (it) => ({ ...it, prefix: atob(it.prefix ?? "") });
   const all = counted.prefixes.map(named);
   // A heavy key appears under the longest of its prefixes that was counted.
@@ -66,7 +66,7 @@ function prefixes(wanted, counted) {
   const save = () => download("usage.csv", csv([["prefix", ...columns], ...all.map((it) => [escaped(it.prefix), ...columns.map((name) => it[name] ?? 0)])]));
   const recount = button("Count now", async () => {
     fill(recount, "Counting…");
-    await call("Usage", { recount: true }).finally(() => fill(recount, "Count now"));
+    await call("Usage", { recount: true }, signal).finally(() => fill(recount, "Count now"));
     reload();
   });
   const age = `Counted at revision ${number(counted.revision)}, ${new Date(Number(counted.counted_unix_millis)).toLocaleTimeString()}.`;
@@ -83,7 +83,7 @@ export async function usage(prefix, _, signal) {
   });
   return [
     h("h1", {}, "Usage"),
-    prefixes(prefix, counted),
+    prefixes(prefix, counted, signal),
     card("Clients of this member", table(["Client", "Requests", "Errors", "Received", "Sent", "Watches"], clients)),
     card("Largest keys", table(["Key", "Size"], largest)),
   ];

@@ -62,8 +62,21 @@ function grantPermission(role) {
   const [right, scope] = [select(Object.values(RIGHTS)), select(Object.keys(scopes))];
   scope.addEventListener("change", () => ([key.disabled, end.disabled] = [scope.value === "all keys", scope.value !== "a range"]));
   const content = [note("To ", name(role)), field("Right", right), field("Scope", scope), field("Key or prefix", key), field("End, exclusive", end)];
-  const send = () => call("RoleGrantPermission", { name: role, perm: { permType: Object.keys(RIGHTS)[right.selectedIndex], ...scopes[scope.value]() } });
+  const send = async () => {
+    const range = scopes[scope.value]();
+    if (scope.value === "a range" && atob(range.range_end ?? "") <= atob(range.key ?? "") && end.value !== "\\x00") throw new Error("The end of the range must come after its first key.");
+    // The server replaces the right to the same range, but a grant should take nothing away.
+    const held = (await permissionsOf(role)).find((it) => it.key === range.key && it.range_end === range.range_end);
+    const wanted = Object.keys(RIGHTS)[right.selectedIndex];
+    await call("RoleGrantPermission", { name: role, perm: { permType: held && (held.permType ?? "READ") !== wanted ? "READWRITE" : wanted, ...range } });
+  };
   return change({ title: "Grant a permission", action: "Grant" }, content, send);
+}
+
+function enableAuthentication() {
+  const send = () => call("UserGrantRole", { user: "root", role: "root" }).then(() => call("AuthEnable"));
+  const content = note("Every client must then sign in, and so must you. The user root gets the role root: make sure that you have its password or certificate.");
+  return change({ title: "Enable authentication?", action: "Enable authentication", isDangerous: true }, content, send);
 }
 
 /** @param {Content} what @param {Content} revoke */
@@ -107,6 +120,7 @@ export async function users(_, session, signal) {
   const title = h("div", { class: "title" }, h("h1", {}, "Users and roles"), manages && row(button("New user…", addUser), button("New role…", addRole)));
   if (!session.is_admin) return [title, card("Your permissions", await ownPermissions(session))];
   const [{ users = [] }, { roles = [] }] = await Promise.all([call("UserList", {}, signal), call("RoleList", {}, signal)]);
-  const open = !session.user && note("Authentication is disabled, so every client may do everything.");
+  const enable = users.includes("root") ? button("Enable authentication…", enableAuthentication) : note("To enable it, add the user root.");
+  const open = !session.user && row(note("Authentication is disabled, so every client may do everything."), manages && enable);
   return [title, open, card("Users", await userTable(users, roles, manages)), card("Roles", await roleTable(roles, manages))];
 }

@@ -20,14 +20,20 @@ async function newest(key) {
   return responses[0].response_range.kvs?.[0];
 }
 
-/** @param {Bytes} key @param {KeyValue | undefined} shown @param {object} operation */
-async function write(key, shown, operation) {
-  const { succeeded } = await call("Txn", { compare: [unchanged(btoa(key), shown?.mod_revision)], success: [operation] });
-  if (!succeeded) throw new Error("Conflict: the key has changed in the meantime, so nothing was written. Cancel, and review it again.");
-}
+/** @param {KeyValue | undefined} kv @param {Bytes} [value] */
+const has = (kv, value) => (kv && valueOf(kv)) === value;
 
-/** @param {Bytes} key @param {KeyValue | undefined} shown @param {Bytes} value */
-const put = (key, shown, value) => write(key, shown, { request_put: { key: btoa(key), value: btoa(value), lease: shown?.lease } });
+/**
+ * Puts a value, or deletes the key. Either ends the key's draft.
+ * @param {Bytes} key @param {KeyValue | undefined} shown @param {Bytes} [value]
+ */
+async function write(key, shown, value) {
+  const operation = value === undefined ? { request_delete_range: { key: btoa(key) } } : { request_put: { key: btoa(key), value: btoa(value), lease: shown?.lease } };
+  const { succeeded } = await call("Txn", { compare: [unchanged(btoa(key), shown?.mod_revision)], success: [operation] });
+  // An earlier attempt may have succeeded without an answer.
+  if (!succeeded && !has(await newest(key), value)) throw new Error("Conflict: the key has changed in the meantime, so nothing was written. Cancel, and review it again.");
+  drafts.delete(key);
+}
 
 /**
  * @param {Bytes} key @param {KeyValue | undefined} base The revision that the edit began from.
@@ -36,7 +42,7 @@ const put = (key, shown, value) => write(key, shown, { request_put: { key: btoa(
 export async function save(key, base, value, error) {
   const current = await newest(key);
   if (isKubernetes(valueOf(current))) throw new Error("The key holds a Kubernetes object: change it with kubectl.");
-  const conflicts = current?.mod_revision !== base?.mod_revision;
+  const conflicts = current?.mod_revision !== base?.mod_revision && !has(current, value);
   const content = [
     note(data(key), ` · ${current ? size(valueOf(current).length) : "new"} → ${size(value.length)}`),
     conflicts && warning(`Conflict: the key was ${current ? "changed" : "deleted"} after you opened it. This is the difference to its present state.`),
@@ -46,8 +52,7 @@ export async function save(key, base, value, error) {
   ];
   const action = conflicts ? "Overwrite" : error ? "Save anyway" : "Save changes";
   await change({ title: "Review the changes", action, isDangerous: conflicts || Boolean(error), isWide: true }, content, async () => {
-    await put(key, current, value);
-    drafts.delete(key);
+    await write(key, current, value);
     toast("Saved.");
   });
 }
@@ -66,16 +71,13 @@ export async function restore(earlier) {
   const current = await newest(key);
   const content = [
     note(data(key)),
+    drafts.has(key) && warning("This discards your unsaved changes to the key."),
     isKubernetes(value) && warning("This bypasses the validation and the admission control of Kubernetes."),
     earlier.lease && !current?.lease && warning("That revision had a lease. The restored key has none, and won't expire."),
     await readableDifference(valueOf(current), value),
   ];
-  await change({ title: `Restore revision ${earlier.mod_revision}`, action: "Restore", isWide: true }, content, () => put(key, current, value));
+  await change({ title: `Restore revision ${earlier.mod_revision}`, action: "Restore", isWide: true }, content, () => write(key, current, value));
 }
 
 /** @param {Bytes} key @param {KeyValue} shown */
-export const remove = (key, shown) =>
-  change({ title: "Delete this key?", action: "Delete key", isDangerous: true }, note(data(key)), async () => {
-    await write(key, shown, { request_delete_range: { key: btoa(key) } });
-    drafts.delete(key);
-  });
+export const remove = (key, shown) => change({ title: "Delete this key?", action: "Delete key", isDangerous: true }, note(data(key)), () => write(key, shown));

@@ -41,7 +41,7 @@ const WRITES: &[(&str, &str)] = methods! {
     "etcdserverpb.KV": Txn;
     "etcdserverpb.Lease": LeaseGrant LeaseKeepAlive LeaseRevoke;
     "etcdserverpb.Auth": UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole
-        RoleAdd RoleDelete RoleGrantPermission RoleRevokePermission;
+        RoleAdd RoleDelete RoleGrantPermission RoleRevokePermission AuthEnable;
 };
 
 /// Pairs of an HTTP path and a gRPC path. Only `write` mode exposes methods that change anything.
@@ -61,10 +61,10 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files! {
     "index.html" "style.css" "icon.svg" "kubernetes.txt"
-    "api.js" "dialog.js" "difference.js" "dom.js" "editor.js" "formats.js" "key.js" "keys.js"
-    "kubernetes.js" "leases.js" "limits.js" "main.js" "overview.js" "permissions.js" "poll.js"
-    "search.js" "sign-in.js" "syntax.js" "text.js" "top.js" "transfer.js" "tree.js" "usage.js"
-    "users.js" "value.js" "writes.js"
+    "api.js" "changes.js" "dialog.js" "difference.js" "dom.js" "editor.js" "formats.js" "key.js"
+    "keys.js" "kubernetes.js" "leases.js" "limits.js" "main.js" "overview.js" "permissions.js"
+    "poll.js" "search.js" "sign-in.js" "syntax.js" "text.js" "top.js" "transfer.js" "tree.js"
+    "usage.js" "users.js" "value.js" "writes.js"
     "vendor/LICENSES.txt" "vendor/diff.min.js" "vendor/js-yaml.umd.min.js"
     "vendor/prism-core.min.js" "vendor/prism-json.min.js" "vendor/prism-yaml.min.js"
 };
