@@ -300,11 +300,16 @@ impl Starting {
     /// Lets later starts tell that a flag for one occasion is left over.
     fn note_flags(&self, start: &Start) -> io::Result<()> {
         let (dir, forced) = (&self.dir.member, self.may_have_force.to_string());
-        if Marker::Forced
-            .read(dir)?
-            .map_or(self.may_have_force, |last| last != forced)
-        {
-            Marker::Forced.write(dir, &forced)?;
+        match Marker::Forced.read(dir)? {
+            Some(last) if last == forced => {}
+            // Without the marker, an earlier force of the cluster counts as this member's. That is
+            // the safe side, so a member on a full disk starts without it.
+            None if !self.may_have_force => {
+                if !matches!(start, Start::New(_)) {
+                    let _ = Marker::Forced.write(dir, &forced);
+                }
+            }
+            _ => Marker::Forced.write(dir, &forced)?,
         }
         if self.config.sternpost_reset_root_password
             && matches!(start, Start::New(Bootstrap::Join { .. }))

@@ -99,6 +99,30 @@ fn a_second_force_acts_only_once_the_other_voters_are_stopped() {
 }
 
 #[test]
+fn a_force_acts_after_a_start_without_it_although_the_cluster_was_forced_before() {
+    let mut site = Site::new(1);
+    site.start_all();
+    site.write(0);
+    site.hosts.stop(0);
+    site.flags.push(FORCE.to_owned());
+    site.start_all();
+    site.flags.pop();
+    let url = site.hosts.peer_urls(1..2);
+    site.change_members(&format!("etcdctl member add m1 --peer-urls {url}"), 0);
+    site.members = 0..2;
+    site.start(1, "existing");
+    site.write(1);
+    site.hosts.stop(1);
+    site.start(1, "existing");
+    site.write(1);
+    site.hosts.stop(1);
+    site.flags.push(FORCE.to_owned());
+    site.start(1, "existing");
+    site.assert_keys(1);
+    assert!(!site.hosts.log(1).contains("ignoring --force-new-cluster"));
+}
+
+#[test]
 fn a_force_that_the_first_start_has_ignored_stays_ignored() {
     let mut site = Site::new(3);
     site.flags.push(FORCE.to_owned());
