@@ -117,7 +117,7 @@ pub enum Marker {
     Retired,
     /// A recovery with a raised revision is requested and not finished.
     Recover,
-    /// Whether the last start had `--force-new-cluster`: `true` or `false`. Missing until a start has it.
+    /// Whether the last start had `--force-new-cluster`: `true` or `false`. It may be missing.
     Forced,
     /// `--sternpost-reset-root-password` has acted. The text is the hash of that password, or empty for
     /// a member that has joined with the flag.
