@@ -33,14 +33,7 @@ impl Keys {
     fn bounds(&self) -> (Vec<u8>, Vec<u8>) {
         match self {
             Self::One(key) => (key.clone(), Vec::new()),
-            Self::Prefix(prefix) if prefix.is_empty() => (vec![0], vec![0]),
-            Self::Prefix(prefix) => match prefix.iter().rposition(|byte| *byte < 0xff) {
-                Some(last) => (
-                    prefix.clone(),
-                    [&prefix[..last], &[prefix[last] + 1]].concat(),
-                ),
-                None => (prefix.clone(), vec![0]),
-            },
+            Self::Prefix(prefix) => sternpost_inspect::range_of(prefix),
         }
     }
 }
