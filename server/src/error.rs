@@ -133,10 +133,10 @@ errors! {
     LimitsUnsupported = FailedPrecondition, "etcdserver: limits need feature level 2: upgrade all members, and remove --sternpost-keep-feature-level";
     LayeredRulesUnsupported = FailedPrecondition, "etcdserver: a second rule of this kind, client and prefix needs feature level 3: remove the first, or upgrade all members and remove --sternpost-keep-feature-level";
     TooManyRules = InvalidArgument, "etcdserver: the cluster has too many rules: remove some first";
-    // After this text, etcd's Go client repeats even a write, on its next endpoint.
     // After any other code, a Go client closes its watches instead of logging in again. Without
     // etcd's prefix, locks and elections keep the code.
     CredentialsRevoked = Unavailable, "the credentials of this call were revoked: log in again";
+    // After this text, etcd's Go client repeats even a write, on its next endpoint.
     UseAnotherMember = Unavailable, "there is no connection available";
     UnexpectedAnswer = Internal, "etcdserver: the answer does not belong to the request";
 }
