@@ -131,7 +131,7 @@ def metrics(server: str) -> Iterator[str]:
 
 def findings(server: str) -> Iterator[str]:
     yield (
-        "[`sternpost doctor`](../operating/inspecting.md#doctor) reports these findings. A "
+        "[`sternpost doctor`](../operating/monitoring.md#doctor) reports these findings. A "
         "critical finding affects clients or endangers data now, and a warning needs attention "
         "soon. The `switch-*` checks run only with `--ready-to-switch`. In the advice, `…` stands "
         "for a value that the doctor fills in."

@@ -245,7 +245,7 @@ async fn snapshots_of_old_etcd_versions_are_restored() {
 
 /// The documented restore command, adapted to the names and addresses of this member.
 fn documented(cluster: &Cluster, nth: usize, file: &Path) -> Vec<String> {
-    let guide = root().join("docs/operating/snapshots.md");
+    let guide = root().join("docs/operating/backups.md");
     let guide = std::fs::read_to_string(guide).expect("the guide is there");
     let begin = guide.find("sternpost snapshot restore backup.db");
     let command = guide[begin.expect("the guide has the command")..]

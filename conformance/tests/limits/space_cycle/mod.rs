@@ -1,4 +1,4 @@
-//! The promise of `docs/operating/sizing.md`, over random sequences of what operators do:
+//! The promise of `docs/operating/storage.md`, over random sequences of what operators do:
 //!
 //! - A volume of twice the quota plus 512 MiB never fills, and data that fits the quota in etcd is
 //!   accepted.

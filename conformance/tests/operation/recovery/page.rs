@@ -35,7 +35,7 @@ fn the_page_recovers_from_the_loss_of_all_data() {
     let listed = site.run(&list);
     assert!(listed.errors.contains("restorable"), "{listed:?}");
 
-    let first = command_in(&site, "snapshots", "Restore", "sternpost snapshot restore");
+    let first = command_in(&site, "backups", "Snapshots", "sternpost snapshot restore");
     let first = first.replace("backup.db", "backups");
     let own = |nth: usize| {
         [
