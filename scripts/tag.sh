@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 version=${1:-}
 # The two parts of the status in README.md.
-latest='\*\*(Nothing is released yet|The latest release is [^*]+)\.\*\*'
+latest='\*\*(No packages are published yet|The latest release is [^*]+)\.\*\*'
 current='This is version [0-9][^ ,]*,'
 
 fail() {
