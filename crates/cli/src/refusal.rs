@@ -8,6 +8,7 @@ use super::{
 };
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::error::Error as _;
+use sternpost_config::closest;
 
 /// For these commands, a wrong number of arguments gives exit code 128 instead of 1. That matches
 /// etcdutl, which checks their argument count after parsing rather than in the parser.
@@ -76,11 +77,11 @@ fn reason(program: &str, error: &clap::Error) -> String {
     let value = context(error, ContextKind::InvalidValue).concat();
     match error.kind() {
         ErrorKind::UnknownArgument if flag.starts_with("--") => {
-            let near = context(error, ContextKind::SuggestedArg).concat();
-            let near = match near.is_empty() {
-                true => near,
-                false => format!(": did you mean {near}?"),
-            };
+            // clap also suggests a long name that only shares some letters with the flag.
+            let names = context(error, ContextKind::SuggestedArg);
+            let names = names.iter().map(|name| name.trim_start_matches('-'));
+            let near = closest(flag.trim_start_matches('-'), names);
+            let near = near.map_or_else(String::new, |near| format!(": did you mean --{near}?"));
             format!("unknown flag: {flag}{near}")
         }
         ErrorKind::UnknownArgument => format!(
@@ -151,6 +152,11 @@ mod tests {
     fn usage_errors_match_etcdutl() {
         for (spelling, why) in [
             ("--other", "unknown flag: --other"),
+            ("undo 5 --dry-run", "unknown flag: --dry-run\n"),
+            (
+                "undo 5 --prefx",
+                "unknown flag: --prefx: did you mean --prefix?",
+            ),
             ("-x", "unknown shorthand flag: 'x'"),
             ("hashkv f --rev", "flag needs an argument: --rev"),
             (

@@ -42,6 +42,7 @@ pub use mixed::InMixedMode;
 pub use notice::ConfigMessage;
 pub use rotation::Rotation;
 pub use sources::{EarlyExit, Loaded, load, only_prints};
+pub use suggest::closest;
 pub use urls::{Scheme, Url, join as join_urls};
 pub use values::{
     AutoCompactionMode, ClusterState, Compression, ConsoleMode, IfBackupsExist, LogFormat,
