@@ -19,6 +19,7 @@ mod slow_calls;
 mod top;
 mod undo;
 mod undo_model;
+mod undo_ranges;
 mod usage;
 mod waiting;
 

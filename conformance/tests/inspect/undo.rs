@@ -5,13 +5,13 @@ use super::{LIMIT, etcdctl, json, put_all, server, sternpost};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{snapshots::ToolOutput, wait};
 
-const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
+pub const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
 
-fn run(target: &Target, line: &str) -> ToolOutput {
+pub fn run(target: &Target, line: &str) -> ToolOutput {
     sternpost(&format!("{line} --endpoints {}", target.endpoint()))
 }
 
-fn done(target: &Target, line: &str) -> String {
+pub fn done(target: &Target, line: &str) -> String {
     let output = run(target, line);
     assert_eq!(output.code, 0, "{line}: {}", output.errors);
     output.answer
@@ -26,7 +26,7 @@ fn assert_fails(target: &Target, line: &str, cause: &str) {
 }
 
 /// Runs etcdctl's commands, and returns the words that the last one prints.
-fn ctl(target: &Target, lines: &str) -> String {
+pub fn ctl(target: &Target, lines: &str) -> String {
     let mut output = String::new();
     for line in lines.split("; ") {
         output = etcdctl(target.endpoint(), line);
@@ -102,6 +102,15 @@ fn a_user_needs_only_the_permission_for_the_keys() {
             "history /secret --user app:app",
             "permission denied",
         );
+        ctl(
+            &target,
+            "role grant-permission app read /app --user root:root",
+        );
+        assert_fails(
+            &target,
+            "undo 4 --yes --prefix /app --user app:app",
+            "name only keys that the user may access",
+        );
         assert_fails(&target, "undo 4 --yes --user app:app", "add --prefix");
         done(&target, "undo 4 --yes --prefix /app/ --user app:app");
         assert_eq!(ctl(&target, "get --prefix / --user root:root"), "/app/a 1");
@@ -162,7 +171,7 @@ fn the_backups_stand_in_for_a_compacted_history() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("--url {}", dir.path().display());
     let flags = format!(
-        "--sternpost-backup-url={} --sternpost-backup-archive-interval=1s",
+        "--bcrypt-cost=4 --sternpost-backup-url={} --sternpost-backup-archive-interval=1s",
         dir.path().display()
     );
     let target = server(&flags).start();
@@ -194,12 +203,41 @@ fn the_backups_stand_in_for_a_compacted_history() {
     done(&target, &format!("undo 5 {url} --yes"));
     assert_eq!(ctl(&target, "get --prefix /"), "/a 1 /b new");
 
-    let extract = format!(
-        "backup extract {url} --prefix / --at-revision 4 --dry-run=false --into {}",
-        target.endpoint()
-    );
-    for (flag, expected) in [("", "/a 1 /b new /c 3"), ("--overwrite", "/a 1 /b 2 /c 3")] {
-        assert_eq!(sternpost(&format!("{extract} {flag}")).code, 0);
-        assert_eq!(ctl(&target, "get --prefix /"), expected);
+    check_extract(&target, &url);
+}
+
+/// The backups have the keys /a, /b and /c. The cluster lacks /c, and has a newer /b.
+fn check_extract(target: &Target, url: &str) {
+    let extract = |flags: &str| {
+        let into = target.endpoint();
+        sternpost(&format!(
+            "backup extract {url} --prefix / --at-revision 4 --dry-run=false --into {into} {flags}"
+        ))
+    };
+    for (flags, answer, keys) in [
+        ("--prefix /c --dry-run", "create\t/c\n1 keys", "/a 1 /b new"),
+        ("", "since)\t/b\ncreate\t/c\n1 keys", "/a 1 /b new /c 3"),
+        ("--overwrite", "replace\t/b\n1 keys", "/a 1 /b 2 /c 3"),
+    ] {
+        let output = extract(flags);
+        assert!(
+            output.code == 0 && output.answer.contains(answer),
+            "{output:?}"
+        );
+        assert_eq!(ctl(target, "get --prefix /"), keys);
     }
+    // This user may write each key, but may not read the range between them.
+    ctl(
+        target,
+        "del --prefix /; user add app:app; role add app; user grant-role app app",
+    );
+    for key in ["/a", "/b", "/c"] {
+        ctl(
+            target,
+            &format!("role grant-permission app readwrite {key}"),
+        );
+    }
+    ctl(target, "user add root:root; auth enable");
+    let output = extract("--user app:app");
+    assert!(output.answer.ends_with("3 keys changed\n"), "{output:?}");
 }

@@ -10,8 +10,9 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{binaries, client::Client, seeds, wait};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 
-const KEYS: usize = 1500;
-const MISTAKES: usize = 4;
+/// More than one step of the command, so that a signal can end it halfway.
+const KEYS: usize = 5000;
+const MISTAKES: usize = 5;
 /// The lease that a mistake may revoke, and one that lives.
 const LEASES: [i64; 2] = [1, 2];
 
@@ -93,7 +94,7 @@ async fn make_mistake(client: &Client, kind: usize, random: &mut StdRng) -> (i64
             true => put(&key(nth), "wrong", 0),
             false => delete(&key(nth), ""),
         })),
-        2 => vec![delete(&key(first), "/k0")],
+        2 | 3 => vec![delete(&key(first), "/k0")],
         _ => {
             let revoke = pb::LeaseRevokeRequest { id: LEASES[0] };
             client
@@ -105,15 +106,15 @@ async fn make_mistake(client: &Client, kind: usize, random: &mut StdRng) -> (i64
             Vec::new()
         }
     };
-    (txn(client, requests).await, kind > 2)
+    (txn(client, requests).await, kind > 3)
 }
 
-/// Writes one key, and notes that in the model.
-async fn interfere(client: &Client, model: &mut State, random: &mut StdRng) {
+/// Puts one key, deletes it again with the probability `deletes`, and notes that in the model.
+async fn interfere(client: &Client, model: &mut State, deletes: f64, random: &mut StdRng) {
     let key = key(random.random_range(0..KEYS));
     txn(client, vec![put(&key, "newer", 0)]).await;
     model.insert(key.clone(), ("newer".to_owned(), 0));
-    if random.random() {
+    if random.random_bool(deletes) {
         txn(client, vec![delete(&key, "")]).await;
         model.remove(&key);
     }
@@ -154,8 +155,10 @@ async fn check(target: &Target, url: Option<&str>, seed: u64) {
             let ended = model.values_mut().filter(|(_, lease)| *lease == LEASES[0]);
             ended.for_each(|(_, lease)| *lease = 0);
         }
+        // If few newer keys stay, most batches of a deleted range get by with one comparison.
+        let deletes = if kind == 3 { 0.98 } else { 0.5 };
         for _ in 0..50 {
-            interfere(&client, &mut model, &mut random).await;
+            interfere(&client, &mut model, deletes, &mut random).await;
         }
         if let Some(url) = url {
             compact(&client, url).await;
@@ -171,7 +174,7 @@ async fn check(target: &Target, url: Option<&str>, seed: u64) {
             let time = Duration::from_millis(random.random_range(0..400));
             let begun = std::time::Instant::now();
             let status = loop {
-                interfere(&client, &mut model, &mut random).await;
+                interfere(&client, &mut model, deletes, &mut random).await;
                 if is_interrupted && begun.elapsed() > time {
                     let pid = running.id();
                     let sent = Command::new("sh")

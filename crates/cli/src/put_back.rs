@@ -1,5 +1,12 @@
 //! Puts keys back into an earlier state, for `undo` and `backup extract`. Each write applies only
 //! if the key is still as it was seen, so any of them may be repeated.
+//!
+//! In general, each key gets a nested transaction with its own comparison. The keys of a deleted
+//! range need less: one comparison shows that the range of a whole batch is still empty.
+
+mod tally;
+
+pub use tally::Tally;
 
 use crate::remote::{Endpoint, KeyError};
 use futures_util::{StreamExt as _, stream};
@@ -16,6 +23,9 @@ const BATCH_KEYS: usize = 127;
 const BATCH_BYTES: usize = 512 << 10;
 /// How many transactions run at a time.
 const BATCHES_IN_FLIGHT: usize = 8;
+/// How many keys to pass to [`Writer::write`] at a time. The server idles between two calls, so one
+/// call should have several rounds of transactions.
+pub const STEP_KEYS: usize = 4 * BATCHES_IN_FLIGHT * BATCH_KEYS;
 
 /// The wish for one key.
 #[derive(Clone, Debug)]
@@ -58,19 +68,6 @@ pub enum Outcome {
     Unknown,
 }
 
-impl Outcome {
-    /// The label for a key that is left alone, although it differs.
-    pub fn skip(self) -> Option<&'static str> {
-        match self {
-            Self::Written(_) | Self::AsWanted | Self::Unknown => None,
-            Self::Changed(_) => Some("skip (changed since)"),
-            Self::NoLease => Some("skip (its lease has ended)"),
-            Self::TooLarge => Some("skip (too large for the server's --max-request-bytes)"),
-            Self::Denied => Some("skip (permission denied)"),
-        }
-    }
-}
-
 /// Sends the writes to one member.
 pub struct Writer<'a> {
     endpoint: &'a Endpoint<'a>,
@@ -101,6 +98,7 @@ impl<'a> Writer<'a> {
 
     /// Returns the outcomes in the order of `keys`, also if some requests fail.
     pub async fn write(&self, mut keys: &[PutBack]) -> Vec<Outcome> {
+        let expects_empty = self.fills_a_gap(keys).await;
         let batches = std::iter::from_fn(|| {
             let mut bytes = 0;
             let fits = |key: &&PutBack| {
@@ -110,8 +108,48 @@ impl<'a> Writer<'a> {
             let count = keys.iter().take(BATCH_KEYS).take_while(fits).count();
             keys.split_off(..count.max(1))
         });
-        let sent = stream::iter(batches).map(|batch| self.send(batch));
+        let sent = stream::iter(batches).map(async |batch| {
+            if expects_empty && let Some(outcome) = self.send_if_empty(batch).await {
+                return vec![outcome; batch.len()];
+            }
+            self.send(batch).await
+        });
         sent.buffered(BATCHES_IN_FLIGHT).concat().await
+    }
+
+    /// Whether all keys must be absent, and their range has fewer keys than they are. To compare a
+    /// range, etcd reads all its values while other writes wait. A count needs only its index.
+    async fn fills_a_gap(&self, keys: &[PutBack]) -> bool {
+        let Some((key, range_end)) = range_of_absent(keys) else {
+            return false;
+        };
+        let range = pb::RangeRequest {
+            key,
+            range_end,
+            serializable: true,
+            ..Default::default()
+        };
+        let count = self.endpoint.count(range).await;
+        count.is_ok_and(|count| count < keys.len() as i64)
+    }
+
+    /// Writes the whole batch if its range is empty. `None` if its keys need their own comparisons.
+    async fn send_if_empty(&self, batch: &[PutBack]) -> Option<Outcome> {
+        let (key, range_end) = range_of_absent(batch)?;
+        let writes = batch.iter().map(|wish| self.operation(wish));
+        let txn = pb::TxnRequest {
+            compare: vec![is_last_changed_at(key, range_end, 0)],
+            success: writes.collect::<Option<_>>()?,
+            failure: Vec::new(),
+        };
+        match self.endpoint.txn(txn).await {
+            Ok(done) if done.succeeded => Some(Outcome::Written(revision_of(&done))),
+            Err(error @ KeyError::Failed(_)) => {
+                self.failure.replace(Some(error));
+                Some(Outcome::Unknown)
+            }
+            _ => None,
+        }
     }
 
     /// Splits a batch that the server refuses, until the refusal concerns one key.
@@ -124,7 +162,7 @@ impl<'a> Writer<'a> {
             };
             match (self.endpoint.txn(txn).await, part) {
                 (Ok(done), _) => {
-                    let revision = done.header.map_or(0, |it| it.revision);
+                    let revision = revision_of(&done);
                     let answers = part.iter().zip(done.responses);
                     outcomes.extend(answers.map(|(key, it)| outcome(key, it, revision)));
                 }
@@ -150,43 +188,73 @@ impl<'a> Writer<'a> {
 
     /// A transaction that writes the key if it is as it was seen, and otherwise reads it.
     fn request(&self, wish: &PutBack) -> pb::RequestOp {
-        let key = || wish.key.clone();
-        let read = || {
-            Request::RequestRange(pb::RangeRequest {
-                key: key(),
-                ..Default::default()
-            })
+        let unchanged = is_last_changed_at(wish.key.clone(), Bytes::new(), wish.seen);
+        let txn = pb::TxnRequest {
+            compare: vec![unchanged],
+            success: Vec::from_iter(self.operation(wish)),
+            failure: vec![read(wish)],
         };
+        pb::RequestOp {
+            request: Some(Request::RequestTxn(txn)),
+        }
+    }
+
+    /// The write of a key, without a condition. `None` if the key is skipped for its lease.
+    fn operation(&self, wish: &PutBack) -> Option<pb::RequestOp> {
         let has_ended = self.ended_leases.borrow().contains(&wish.lease());
-        let write = match &wish.wanted {
-            _ if has_ended && !self.outlives_leases => None,
-            _ if self.is_dry_run => Some(read()),
-            Some(kv) => Some(Request::RequestPut(pb::PutRequest {
-                key: key(),
+        let request = match &wish.wanted {
+            _ if has_ended && !self.outlives_leases => return None,
+            _ if self.is_dry_run => return Some(read(wish)),
+            Some(kv) => Request::RequestPut(pb::PutRequest {
+                key: wish.key.clone(),
                 value: kv.value.clone(),
                 lease: if has_ended { 0 } else { kv.lease },
                 ..Default::default()
-            })),
-            None => Some(Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                key: key(),
+            }),
+            None => Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                key: wish.key.clone(),
                 ..Default::default()
-            })),
+            }),
         };
-        let operation = |request| pb::RequestOp {
+        Some(pb::RequestOp {
             request: Some(request),
-        };
-        operation(Request::RequestTxn(pb::TxnRequest {
-            compare: vec![pb::Compare {
-                result: compare::CompareResult::Equal.into(),
-                target: compare::CompareTarget::Mod.into(),
-                key: key(),
-                target_union: Some(compare::TargetUnion::ModRevision(wish.seen)),
-                ..Default::default()
-            }],
-            success: Vec::from_iter(write.map(operation)),
-            failure: vec![operation(read())],
-        }))
+        })
     }
+}
+
+/// The smallest range that contains the keys, if all of them must be absent.
+fn range_of_absent(wishes: &[PutBack]) -> Option<(Bytes, Bytes)> {
+    if wishes.iter().any(|wish| wish.seen != 0) {
+        return None;
+    }
+    let keys = wishes.iter().map(|wish| &wish.key);
+    let (first, last) = (keys.clone().min()?, keys.max()?);
+    Some((first.clone(), [&last[..], b"\0"].concat().into()))
+}
+
+/// Holds if that is true of each key in the range. With the revision 0, the range must be empty.
+fn is_last_changed_at(key: Bytes, range_end: Bytes, revision: i64) -> pb::Compare {
+    pb::Compare {
+        result: compare::CompareResult::Equal.into(),
+        target: compare::CompareTarget::Mod.into(),
+        key,
+        range_end,
+        target_union: Some(compare::TargetUnion::ModRevision(revision)),
+    }
+}
+
+fn read(wish: &PutBack) -> pb::RequestOp {
+    let range = pb::RangeRequest {
+        key: wish.key.clone(),
+        ..Default::default()
+    };
+    pb::RequestOp {
+        request: Some(Request::RequestRange(range)),
+    }
+}
+
+fn revision_of(done: &pb::TxnResponse) -> i64 {
+    done.header.as_ref().map_or(0, |it| it.revision)
 }
 
 fn outcome(wish: &PutBack, answer: pb::ResponseOp, revision: i64) -> Outcome {
@@ -202,8 +270,9 @@ fn outcome(wish: &PutBack, answer: pb::ResponseOp, revision: i64) -> Outcome {
         (false, Some(Response::ResponseRange(mut range))) => range.kvs.pop(),
         (false, _) => None,
     };
-    match current.as_ref().map(|kv| &kv.value) == wish.wanted.as_ref().map(|kv| &kv.value) {
-        true => Outcome::AsWanted,
-        false => Outcome::Changed(current.map_or(0, |kv| kv.mod_revision)),
+    if current.as_ref().map(|kv| &kv.value) == wish.wanted.as_ref().map(|kv| &kv.value) {
+        Outcome::AsWanted
+    } else {
+        Outcome::Changed(current.map_or(0, |kv| kv.mod_revision))
     }
 }

@@ -2,15 +2,12 @@
 
 use super::runtime;
 use crate::{
-    put_back::{Outcome, PutBack, Writer},
+    put_back::{Outcome, PutBack, STEP_KEYS, Tally, Writer},
     remote::RemoteCluster,
 };
 use std::io::{self, Write as _};
 use sternpost_process::text::escape;
 use sternpost_proto::mvccpb::KeyValue;
-
-/// The outcomes are printed after this many keys.
-const STEP_KEYS: usize = 1000;
 
 /// How the keys are put.
 pub struct PutInto {
@@ -30,18 +27,12 @@ impl PutInto {
             seen: 0,
             wanted: Some(KeyValue { lease: 0, ..kv }),
         }));
-        let (mut changed, mut kept, mut refused) = (0, 0, 0);
-        let mut report = |verb: &str, wish: &PutBack, outcome: Outcome| {
-            changed += usize::from(matches!(outcome, Outcome::Written(_)));
-            kept += usize::from(matches!(outcome, Outcome::Changed(_)));
-            refused += usize::from(matches!(outcome, Outcome::TooLarge | Outcome::Denied));
-            let label = outcome.skip().unwrap_or(verb);
-            match outcome {
-                Outcome::AsWanted | Outcome::Unknown => Ok(()),
-                _ => writeln!(io::stdout(), "{label}\t{}", escape(&wish.key)),
-            }
-        };
-        runtime()?.block_on(self.write(cluster, &wishes, &mut report))?;
+        let Tally {
+            written,
+            changed: kept,
+            refused,
+            ..
+        } = runtime()?.block_on(self.write(cluster, &wishes))?;
         if kept > 0 && !self.overwrites {
             eprintln!("kept {kept} keys that have another value: --overwrite replaces them");
         }
@@ -49,18 +40,21 @@ impl PutInto {
             refused == 0,
             "the server has refused {refused} keys, as listed"
         );
-        Ok(match self.is_dry_run {
-            true => format!("{changed} keys would change: pass --dry-run=false to apply\n"),
-            false => format!("{changed} keys changed\n"),
+        Ok(if self.is_dry_run {
+            format!("{written} keys would change: pass --dry-run=false to apply\n")
+        } else {
+            format!("{written} keys changed\n")
         })
     }
 
-    async fn write(
-        &self,
-        cluster: &RemoteCluster,
-        wishes: &[PutBack],
-        report: &mut impl FnMut(&str, &PutBack, Outcome) -> io::Result<()>,
-    ) -> anyhow::Result<()> {
+    async fn write(&self, cluster: &RemoteCluster, wishes: &[PutBack]) -> anyhow::Result<Tally> {
+        let mut tally = Tally::default();
+        let mut report = |verb: &str, wish: &PutBack, outcome: Outcome| {
+            if let Outcome::Written(_) = outcome {
+                writeln!(io::stdout(), "{verb}\t{}", escape(&wish.key))?;
+            }
+            tally.add(&wish.key, outcome)
+        };
         let endpoint = cluster.endpoints().first_serving().await?;
         let mut writer = Writer::new(&endpoint);
         writer.is_dry_run = self.is_dry_run;
@@ -80,6 +74,6 @@ impl PutInto {
             }
             writer.check()?;
         }
-        Ok(())
+        Ok(tally)
     }
 }

@@ -2,7 +2,9 @@
 
 use super::{Change, Keys};
 use crate::remote::{Endpoint, Feed, KeyError, RemoteCluster};
-use sternpost_proto::etcdserverpb::{self as pb, watch_create_request::FilterType};
+use sternpost_proto::etcdserverpb::{
+    self as pb, request_op::Request, watch_create_request::FilterType,
+};
 
 /// A member of a running cluster.
 pub struct Live<'a> {
@@ -25,13 +27,22 @@ impl<'a> Live<'a> {
     /// current revision.
     pub async fn probe(&self, keys: &Keys, revision: i64) -> Result<pb::ResponseHeader, KeyError> {
         let (key, range_end) = keys.bounds();
-        let range = pb::RangeRequest {
-            key: key.into(),
-            range_end: range_end.into(),
-            revision,
-            ..Default::default()
+        let count = |range_end: Vec<u8>| pb::RequestOp {
+            request: Some(Request::RequestRange(pb::RangeRequest {
+                key: key.clone().into(),
+                range_end: range_end.into(),
+                revision,
+                count_only: true,
+                ..Default::default()
+            })),
         };
-        self.endpoint.probe(range).await
+        // The server checks the permissions of both branches, but reads only the single key.
+        let txn = pb::TxnRequest {
+            compare: Vec::new(),
+            success: vec![count(Vec::new())],
+            failure: vec![count(range_end)],
+        };
+        Ok(self.endpoint.txn(txn).await?.header.unwrap_or_default())
     }
 
     /// All changes from a revision on.

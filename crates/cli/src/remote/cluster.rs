@@ -41,7 +41,7 @@ impl<'a> Endpoints<'a> {
             key: vec![0].into(),
             ..Default::default()
         };
-        let serves = async |it: &Endpoint<'_>| match it.probe(read.clone()).await {
+        let serves = async |it: &Endpoint<'_>| match it.count(read.clone()).await {
             Ok(_) | Err(KeyError::Denied) => Ok(it.url.to_owned()),
             Err(error) => Err(RemoteError::Failed(error.to_string())),
         };

@@ -70,15 +70,14 @@ impl Endpoint<'_> {
         .await
     }
 
-    /// Checks that the user can read a range, and returns the header with the current revision.
-    pub async fn probe(&self, request: pb::RangeRequest) -> Result<pb::ResponseHeader, KeyError> {
+    /// Counts the keys of a range.
+    pub async fn count(&self, request: pb::RangeRequest) -> Result<i64, KeyError> {
         let request = pb::RangeRequest {
             count_only: true,
             ..request
         };
         let range = async |channel, request| KvClient::new(channel).range(request).await;
-        let answer = self.for_keys(request, range).await?;
-        Ok(answer.header.unwrap_or_default())
+        Ok(self.for_keys(request, range).await?.count)
     }
 
     async fn for_keys<Q: Clone, A>(

@@ -38,7 +38,7 @@ impl Deletions {
         self.known = revision;
     }
 
-    /// Starts the watch, and reads up to the present.
+    /// Starts the watch.
     pub async fn follow(&mut self, live: &Live<'_>, keys: &Keys) -> anyhow::Result<()> {
         let (known, now) = (self.known, live.probe(keys, 0).await?.revision);
         if now < known {
@@ -51,7 +51,15 @@ impl Deletions {
             ),
             other => Some(other?),
         };
-        self.read_to(now).await
+        Ok(())
+    }
+
+    /// Reads the deletions up to the present, if the watch runs.
+    pub async fn catch_up(&mut self, live: &Live<'_>, keys: &Keys) -> anyhow::Result<()> {
+        if self.watch.is_some() {
+            self.read_to(live.probe(keys, 0).await?.revision).await?;
+        }
+        Ok(())
     }
 
     /// Reads the deletions up to a revision, if the watch runs.

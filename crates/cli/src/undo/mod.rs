@@ -9,7 +9,7 @@ use crate::{
     failure::Failure,
     past::{ArchiveFlags, Keys, Live},
     progress::counting,
-    put_back::{Outcome, PutBack, Writer},
+    put_back::{Outcome, PutBack, Tally, Writer},
     remote::{ClusterFlags, KeyError},
 };
 use anyhow::{anyhow, bail, ensure};
@@ -18,11 +18,10 @@ use deletions::Deletions;
 use plan::Plan;
 use std::{
     ffi::OsString,
-    fmt,
     io::{self, Write as _},
     os::unix::ffi::OsStrExt as _,
 };
-use sternpost_process::{scratch::uninterrupted, text::escape};
+use sternpost_process::scratch::uninterrupted;
 use tokio::runtime::Runtime;
 
 /// Revert the changes of one revision, while the cluster serves
@@ -78,12 +77,13 @@ impl Undo {
         );
         let mut tally = Tally::default();
         let applied = self.apply(&runtime, &live, &keys, &mut plan, &mut tally);
-        applied.map_err(|error| anyhow!("{error} (at least {tally}; it is safe to repeat)"))?;
+        let summary = summary(&tally);
+        applied.map_err(|error| anyhow!("{error} (at least {summary}; it is safe to repeat)"))?;
         ensure!(
-            !tally.has_refusals,
-            "the server has refused some keys: {tally}"
+            tally.refused == 0,
+            "the server has refused some keys: {summary}"
         );
-        Ok(format!("{tally}\n"))
+        Ok(format!("{summary}\n"))
     }
 
     fn plan(&self, runtime: &Runtime, live: &Live<'_>, keys: &Keys) -> anyhow::Result<Plan> {
@@ -130,6 +130,8 @@ impl Undo {
                 return Ok(());
             }
             progress.add(step.len() as u64);
+            // A write that must be taken back is visible, so even the latest deletions are read first.
+            runtime.block_on(plan.deletions.catch_up(live, keys))?;
             let written = write(&writer, step, &mut plan.deletions);
             for (wish, outcome) in uninterrupted(|| runtime.block_on(written))? {
                 tally.add(&wish.key, outcome)?;
@@ -177,49 +179,17 @@ fn is_confirmed(url: &str) -> io::Result<bool> {
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// The number of keys with each outcome.
-#[derive(Default)]
-struct Tally {
-    written: u64,
-    as_wanted: u64,
-    skipped: u64,
-    has_ended_leases: bool,
-    has_refusals: bool,
-    /// The first and the last revision that was written.
-    revisions: Option<(i64, i64)>,
-}
-
-impl Tally {
-    fn add(&mut self, key: &[u8], outcome: Outcome) -> io::Result<()> {
-        self.has_ended_leases |= outcome == Outcome::NoLease;
-        self.has_refusals |= matches!(outcome, Outcome::TooLarge | Outcome::Denied);
-        self.as_wanted += u64::from(outcome == Outcome::AsWanted);
-        if let Outcome::Written(revision) = outcome {
-            let (first, last) = self.revisions.unwrap_or((revision, revision));
-            self.revisions = Some((first.min(revision), last.max(revision)));
-            self.written += 1;
-        }
-        if let Some(label) = outcome.skip() {
-            self.skipped += 1;
-            writeln!(io::stdout(), "{label}\t{}", escape(key))?;
-        }
-        Ok(())
+fn summary(tally: &Tally) -> String {
+    let skipped = tally.changed + tally.without_lease + tally.refused;
+    let mut parts = vec![format!(
+        "{} keys reverted, {} were as before already, {skipped} skipped",
+        tally.written, tally.as_wanted
+    )];
+    if let Some((first, last)) = tally.revisions {
+        parts.push(format!("written at revisions {first} to {last}"));
     }
-}
-
-impl fmt::Display for Tally {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} keys reverted, {} were as before already, {} skipped",
-            self.written, self.as_wanted, self.skipped
-        )?;
-        if let Some((first, last)) = self.revisions {
-            write!(f, "; written at revisions {first} to {last}")?;
-        }
-        if self.has_ended_leases {
-            f.write_str("; --include-leased puts keys without their ended lease")?;
-        }
-        Ok(())
+    if tally.without_lease > 0 {
+        parts.push("--include-leased puts keys without their ended lease".to_owned());
     }
+    parts.join("; ")
 }

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     past::{ArchiveFlags, Change, Keys, Live, Span},
     progress::counting,
-    put_back::PutBack,
+    put_back::{PutBack, STEP_KEYS},
     remote::KeyError,
 };
 use anyhow::ensure;
@@ -20,8 +20,7 @@ use sternpost_proto::{
 
 /// How many keys the plan names.
 const KEYS_NAMED: usize = 20;
-/// A step of the work ends after this many keys or bytes.
-const STEP_KEYS: usize = 8 * 127;
+/// A step of the work ends after this many bytes, if it has fewer than `STEP_KEYS` keys.
 const STEP_BYTES: u64 = 4 << 20;
 /// What the undo does with a key that was deleted, replaced or created.
 const VERBS: [&str; 3] = ["restore", "revert", "delete"];
@@ -61,10 +60,10 @@ impl Plan {
         let mut changes = live.differences(keys, revision).await?;
         let read = changes.read_to(revision, |change| {
             progress.add(1);
-            match change.revision() == revision {
-                true => plan.add(change),
-                false => Ok(()),
+            if change.revision() == revision {
+                plan.add(change)?;
             }
+            Ok(())
         });
         read.await?;
         Ok(plan)

@@ -5,9 +5,8 @@ use std::{
     collections::HashMap,
     fs::File,
     hash::{BuildHasher as _, RandomState},
-    io::{BufWriter, Write as _},
+    io::{BufReader, BufWriter, Read as _, Write as _},
     marker::PhantomData,
-    os::unix::fs::FileExt as _,
 };
 use sternpost_process::scratch::Scratch;
 
@@ -15,6 +14,9 @@ use sternpost_process::scratch::Scratch;
 pub struct Spool<M> {
     file: BufWriter<File>,
     end: u64,
+    reader: BufReader<File>,
+    /// The position of `reader`.
+    read: u64,
     _dir: Scratch,
     _message: PhantomData<M>,
 }
@@ -23,9 +25,12 @@ impl<M: Message + Default> Spool<M> {
     /// Creates an empty file.
     pub fn new() -> anyhow::Result<Self> {
         let dir = Scratch::new()?;
+        let path = dir.path().join("keys");
         Ok(Self {
-            file: BufWriter::new(File::create_new(dir.path().join("keys"))?),
+            file: BufWriter::new(File::create_new(&path)?),
             end: 0,
+            reader: BufReader::new(File::open(&path)?),
+            read: 0,
             _dir: dir,
             _message: PhantomData,
         })
@@ -47,14 +52,15 @@ impl<M: Message + Default> Spool<M> {
             return Ok(None);
         }
         self.file.flush().map_err(full)?;
-        let mut read = |bytes: &mut [u8]| {
-            let from = std::mem::replace(position, *position + bytes.len() as u64);
-            self.file.get_ref().read_exact_at(bytes, from)
-        };
+        // A relative seek keeps the buffer, so consecutive messages share a system call.
+        let offset = position.cast_signed() - self.read.cast_signed();
+        self.reader.seek_relative(offset)?;
         let mut length = [0; 8];
-        read(&mut length)?;
+        self.reader.read_exact(&mut length)?;
         let mut bytes = vec![0; usize::try_from(u64::from_le_bytes(length))?];
-        read(&mut bytes)?;
+        self.reader.read_exact(&mut bytes)?;
+        *position += (length.len() + bytes.len()) as u64;
+        self.read = *position;
         Ok(Some(M::decode(&bytes[..])?))
     }
 }
