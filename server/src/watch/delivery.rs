@@ -12,6 +12,7 @@
 mod backpressure;
 mod events;
 mod history;
+mod large;
 
 use super::{
     limits::Limits,

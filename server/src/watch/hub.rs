@@ -8,13 +8,14 @@
 //!
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history, and
 //! then the previous values that the watchers need. These reads run on a [`ReadThread`], never on the
-//! hub's own thread. The previous values of new events have a second such thread, so that turns
-//! don't delay them. Only a few hubs read at a time, so that their number doesn't multiply memory.
+//! hub's own thread. The previous values of new events and the parts of large revisions each have
+//! another such thread, so that none of them delays the others. Only a few hubs read at a time, so
+//! that their number doesn't multiply memory.
 
 use super::{
     backlog::{Backlog, ReadAhead},
     delivery::{Counts, Delivery},
-    large::{LargeResponses, LargeRevision, Outcome, Outcomes, SHARED_BYTES_MIN},
+    large::{LargeResponses, LargeRevision},
     limits::Limits,
     memory::QueueMemory,
     previous::PreviousLimits,
@@ -139,11 +140,19 @@ pub struct Hub {
     shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
     history_wanted: Notify,
+    part_wanted: Notify,
     memory_wanted: Notify,
     /// Has one permit, which a short turn holds; see [`LAST_TURN_REVISIONS`].
     last_turn: Semaphore,
     blocked: Notify,
     events_queued: Notify,
+}
+
+/// The two lines of watchers that are catching up.
+#[derive(Clone, Copy)]
+enum Line {
+    Turns,
+    Parts,
 }
 
 struct State {
@@ -164,6 +173,7 @@ impl Hub {
             shared,
             state: Arc::new(Mutex::new(state)),
             history_wanted: Notify::new(),
+            part_wanted: Notify::new(),
             memory_wanted: Notify::new(),
             last_turn: Semaphore::new(1),
             blocked: Notify::new(),
@@ -189,6 +199,9 @@ impl Hub {
         self.report(&mut state);
         if state.delivery.wants_history() {
             self.history_wanted.notify_one();
+        }
+        if state.delivery.wants_part() {
+            self.part_wanted.notify_one();
         }
         if state.delivery.next_demand().is_some() {
             self.memory_wanted.notify_one();
@@ -235,7 +248,8 @@ impl Hub {
         });
         tokio::select! {
             () = self.follow(feed) => self.with(|delivery| delivery.end_all(End::Stopped)),
-            () = self.serve_history() => {},
+            () = self.serve_history(Line::Turns) => {},
+            () = self.serve_history(Line::Parts) => {},
             () = self.serve_postponed() => {},
             () = self.follow_leadership() => {},
             () = self.repeat(&self.blocked, MEMORY_RETRY, Delivery::unblock) => {},
@@ -314,15 +328,23 @@ impl Hub {
         delivery.check_permissions(view, || self.node.reads().view());
     }
 
-    /// Takes turns whenever watchers are behind. Never returns.
-    async fn serve_history(&self) {
+    /// Reads the history whenever watchers wait in this line. Never returns.
+    async fn serve_history(&self, line: Line) {
         let mut reader = ReadThread::default();
+        let wanted = match line {
+            Line::Turns => &self.history_wanted,
+            Line::Parts => &self.part_wanted,
+        };
         loop {
-            self.history_wanted.notified().await;
+            wanted.notified().await;
             while self.with(|delivery| delivery.is_memory_exhausted()) {
                 sleep(MEMORY_RETRY).await;
             }
-            if let Err(error) = self.take_turn(&mut reader).await {
+            let served = match line {
+                Line::Turns => self.take_turn(&mut reader).await,
+                Line::Parts => self.take_part(&mut reader).await,
+            };
+            if let Err(error) = served {
                 tracing::error!(%error, "watch history can't be read; closing the streams that need it");
                 self.with(|delivery| delivery.end_catching_up(End::Fault));
             }
@@ -333,7 +355,7 @@ impl Hub {
 
     async fn take_turn(&self, reader: &mut ReadThread) -> Result<(), ReadError> {
         // First, because a delivery holds its own such permit while it waits for `last_turn`.
-        let memory = self.shared.pool.turns.acquire().await;
+        let _memory = self.shared.pool.turns.acquire().await;
         let permit = self.last_turn.acquire().await;
         let view = self.node.reads().view();
         let Some(from) = self.with(|delivery| {
@@ -347,26 +369,61 @@ impl Hub {
             return Ok(());
         }
         let read = move || HistoryTurn::read(view, from, TURN_LIMITS);
+        let turn = self.read_turn(reader, read).await?;
+        if !turn.is_too_large {
+            self.after_reading(&turn.view, |delivery| delivery.catch_up(&turn));
+            return Ok(());
+        }
+        let view = turn.view.clone();
+        drop((permit, turn));
+        let selectors = self.with(|delivery| delivery.unlocated(from));
+        if !selectors.is_empty() {
+            let large = large_revision(view.clone(), from);
+            let locations = reader.run(move || large.locate(selectors)).await?;
+            self.after_reading(&view, |delivery| delivery.locate(from, &locations));
+        }
+        Ok(())
+    }
+
+    /// Serves the next watcher of a large revision, and all whose events are in the same part.
+    async fn take_part(&self, reader: &mut ReadThread) -> Result<(), ReadError> {
+        let memory = self.shared.pool.turns.acquire().await;
+        let view = self.node.reads().view();
+        let Some(share) = self.with(|delivery| {
+            delivery.cancel_compacted(view.compact_revision());
+            delivery.next_share()
+        }) else {
+            return Ok(());
+        };
+        let (source, first) = (view.clone(), share.clone());
+        let read = move || HistoryTurn::read_part(source, &first, TURN_LIMITS);
+        let turn = self.read_turn(reader, read).await?;
+        self.after_reading(&view, |delivery| delivery.catch_up(&turn));
+        if !turn.covers(&share) {
+            drop((memory, turn));
+            let large = large_revision(view, share.revision);
+            let outcome = self.shared.large.get(reader, &large, &share).await?;
+            self.after_reading(&large.view, |it| it.catch_up_large(&share, &outcome));
+        }
+        Ok(())
+    }
+
+    /// Reads events, and then the previous values that watchers need.
+    async fn read_turn(
+        &self,
+        reader: &mut ReadThread,
+        read: impl FnOnce() -> Result<HistoryTurn, ReadError> + Send + 'static,
+    ) -> Result<HistoryTurn, ReadError> {
         let mut turn = reader.run(read).await?;
         let wanted = self.with(|delivery| delivery.previous_wanted(&turn));
-        if !wanted.is_empty() {
-            let read = move || {
-                turn.read_previous(&wanted);
-                turn
-            };
-            turn = reader.run(read).await;
+        if wanted.is_empty() {
+            return Ok(turn);
         }
-        if turn.is_too_large {
-            let large = LargeRevision {
-                view: turn.view.clone(),
-                revision: from,
-                previous: PREVIOUS_LIMITS,
-            };
-            drop((permit, turn));
-            return self.serve_large(reader, large, memory.ok()).await;
-        }
-        self.after_reading(&turn.view, |delivery| delivery.catch_up(&turn));
-        Ok(())
+        let read = move || {
+            turn.read_previous(&wanted);
+            turn
+        };
+        Ok(reader.run(read).await)
     }
 
     /// Permissions may have changed, and revisions may have been compacted, during reads of `view`.
@@ -379,48 +436,6 @@ impl Hub {
         });
     }
 
-    /// Serves the watchers that wait for a large revision, first those that have no events in it.
-    async fn serve_large(
-        &self,
-        reader: &mut ReadThread,
-        large: LargeRevision,
-        memory: Option<SemaphorePermit<'_>>,
-    ) -> Result<(), ReadError> {
-        let audiences = self.with(|delivery| delivery.audiences(large.revision));
-        let source = large.clone();
-        let located = reader.run(move || source.locate(audiences)).await?;
-        drop(memory);
-        let deliver = |outcomes: Outcomes| {
-            self.after_reading(&large.view, |it| {
-                it.catch_up_large(large.revision, &outcomes)
-            });
-        };
-        let unaffected = located.iter().filter(|(_, subs)| subs.is_none());
-        deliver(
-            unaffected
-                .map(|(it, _)| (it.clone(), Outcome::Ready(Vec::new())))
-                .collect(),
-        );
-        // Each delivery visits all waiting watchers, so small responses are delivered together.
-        let (mut outcomes, mut bytes) = (Outcomes::new(), 0);
-        for (audience, subs) in located {
-            let Some(subs) = subs else { continue };
-            let outcome = (self.shared.large)
-                .get(reader, &large, &audience, subs)
-                .await?;
-            if let Outcome::Ready(parts) = &outcome {
-                bytes += parts.iter().map(|part| part.encoded.len()).sum::<usize>();
-            }
-            outcomes.insert(audience, outcome);
-            if bytes >= SHARED_BYTES_MIN {
-                deliver(std::mem::take(&mut outcomes));
-                bytes = 0;
-            }
-        }
-        deliver(outcomes);
-        Ok(())
-    }
-
     /// Serves the watchers whose large responses wait for memory. Never returns.
     async fn serve_postponed(&self) {
         loop {
@@ -428,18 +443,15 @@ impl Hub {
             let Some(demand) = self.with(|delivery| delivery.next_demand().cloned()) else {
                 continue;
             };
-            let source = || LargeRevision {
-                view: self.node.reads().view(),
-                revision: demand.revision,
-                previous: PREVIOUS_LIMITS,
-            };
+            let source = || large_revision(self.node.reads().view(), demand.share.revision);
             let outcome = self.shared.large.get_postponed(&demand, source).await;
-            // Without an outcome the watchers take another turn, which also reports a failed read.
-            let outcomes = Outcomes::from_iter(outcome.map(|it| (demand.audience.clone(), it)));
-            self.with(|delivery| delivery.resume_postponed(&demand));
-            self.after_reading(&self.node.reads().view(), |delivery| {
-                delivery.catch_up_large(demand.revision, &outcomes);
-            });
+            // Without an outcome the watchers wait in their line again, which also reports a failed read.
+            self.with(|delivery| delivery.resume_postponed(&demand.share));
+            if let Some(outcome) = outcome {
+                self.after_reading(&self.node.reads().view(), |delivery| {
+                    delivery.catch_up_large(&demand.share, &outcome);
+                });
+            }
         }
     }
 
@@ -494,6 +506,14 @@ impl Hub {
         let leaderless = leadership.borrow().leader.is_none();
         leaderless
             .then(|| Instant::now() + self.options.election_timeout * LEADERLESS_ELECTIONS_MAX)
+    }
+}
+
+fn large_revision(view: Arc<ReadView>, revision: i64) -> LargeRevision {
+    LargeRevision {
+        view,
+        revision,
+        previous: PREVIOUS_LIMITS,
     }
 }
 

@@ -1,13 +1,20 @@
 //! Serves a revision whose events, or their previous values, are too large for a turn (ADR 0046).
 //!
-//! The events are read from the history in parts, and are encoded straight into one buffer. A member
-//! builds one such response at a time, in memory from its pool, and all hubs share the result.
+//! One pass over the revision *locates* the events of all watchers that need it. Those that have none
+//! move on at once. The others wait in a line of their own, so they delay no turn.
 //!
-//! A turn never waits for that memory, which only a client may be able to release. It returns a
-//! [`Demand`], for which the hub waits beside its turns.
+//! The hub then reads a part of the revision, from the first event of the next watcher in that line.
+//! Like a turn, the part serves every watcher whose events it has completely.
+//!
+//! If a watcher's events exceed a part, they are encoded straight into one buffer. A member builds one
+//! such response at a time, in memory from its pool, and all hubs share the result.
+//!
+//! The line never waits for that memory, which only a client may be able to release. The response
+//! becomes a [`Demand`], for which the hub waits separately.
 
 use super::{
     encode::{Encodings, PART_BYTES, Part, Payload},
+    intervals::Intervals,
     memory::QueueMemory,
     previous::{self, PreviousLimits},
     read_thread::ReadThread,
@@ -27,19 +34,30 @@ use sternpost_storage::{Event, Fault, ReadError, ReadView};
 use tokio::{sync::Mutex, time::sleep};
 
 /// The memory of the events that are read at once.
-const READ_BYTES: usize = 1 << 20;
+pub const READ_BYTES: usize = 1 << 20;
 /// Smaller responses are not worth sharing between hubs.
-pub const SHARED_BYTES_MIN: usize = 256 << 10;
+const SHARED_BYTES_MIN: usize = 256 << 10;
 /// Memory counts as short while a response waits for it. So after a wait in vain, the next one begins
 /// this much later.
 const WAIT_PAUSE: Duration = Duration::from_secs(10);
 
 /// The watchers that get the same response.
 pub type Audience = (Selector, Form);
-/// The outcome for each audience.
-pub type Outcomes = HashMap<Audience, Outcome>;
-/// The sub-revisions of the first and the last event of an audience.
+/// The sub-revisions of a first and a last event.
 pub type Subs = RangeInclusive<i64>;
+/// Where the events of these keys are in a revision. `None` if they have none.
+pub type Locations = HashMap<Selector, Option<Subs>>;
+
+/// An audience's events in a large revision.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Share {
+    /// The revision.
+    pub revision: i64,
+    /// The watchers.
+    pub audience: Audience,
+    /// The first and the last event.
+    pub subs: Subs,
+}
 
 /// The result of building an audience's response.
 pub enum Outcome {
@@ -53,11 +71,8 @@ pub enum Outcome {
 
 /// A response that waits for memory. It keeps no state of the store in use.
 pub struct Demand {
-    /// The revision of its events.
-    pub revision: i64,
-    /// Its watchers.
-    pub audience: Audience,
-    subs: Subs,
+    /// Its events.
+    pub share: Share,
     bytes: usize,
 }
 
@@ -73,26 +88,30 @@ pub struct LargeRevision {
 }
 
 impl LargeRevision {
-    /// Finds the events of all audiences in one pass. `None` if their keys have none.
-    pub fn locate(
-        &self,
-        audiences: Vec<Audience>,
-    ) -> Result<Vec<(Audience, Option<Subs>)>, ReadError> {
-        let mut found: Vec<(Audience, Option<Subs>)> =
-            audiences.into_iter().map(|it| (it, None)).collect();
+    /// Finds the events of all these keys in one pass.
+    pub fn locate(&self, selectors: Vec<Selector>) -> Result<Locations, ReadError> {
+        let mut found: Locations = selectors.into_iter().map(|it| (it, None)).collect();
+        let (mut index, mut ranges) = (Intervals::default(), Vec::new());
+        for selector in found.keys() {
+            if let Selector::Range(start, end) = selector {
+                index.insert(start.clone(), end.clone(), ranges.len() as u32);
+                ranges.push((selector.clone(), None));
+            }
+        }
         self.each_part(0..=i64::MAX, |events| {
-            let key = |index: u32| &events[index as usize].key[..];
-            let mut by_key: Vec<u32> = (0..).take(events.len()).collect();
-            by_key.sort_by_key(|index| key(*index));
-            for ((selector, _), subs) in &mut found {
-                let hits = &by_key[selector.positions(&by_key, key)];
-                if let (Some(first), Some(last)) = (hits.iter().min(), hits.iter().max()) {
-                    let [first, last] = [first, last].map(|it| events[*it as usize].revision.sub);
-                    *subs = Some(subs.as_ref().map_or(first, |it| *it.start())..=last);
+            for Event { key, revision, .. } in events {
+                let extend = |subs: &mut Option<Subs>| {
+                    *subs =
+                        Some(subs.as_ref().map_or(revision.sub, |it| *it.start())..=revision.sub);
+                };
+                if let Some(subs) = found.get_mut(&Selector::Key(key.clone())) {
+                    extend(subs);
                 }
+                index.for_each_containing(key, &mut |at| extend(&mut ranges[at as usize].1));
             }
             Ok(ControlFlow::Continue(()))
         })?;
+        found.extend(ranges);
         Ok(found)
     }
 
@@ -235,11 +254,10 @@ impl LargeResponses {
         &self,
         reader: &mut ReadThread,
         large: &LargeRevision,
-        audience: &Audience,
-        subs: Subs,
+        share: &Share,
     ) -> Result<Outcome, ReadError> {
         let memory = self.memory.response();
-        self.build(reader, large, (audience, subs), memory).await
+        self.build(reader, large, share, memory).await
     }
 
     /// Waits for the memory of a response, and builds it from the state that `source` then returns.
@@ -250,26 +268,28 @@ impl LargeResponses {
         source: impl FnOnce() -> LargeRevision,
     ) -> Option<Outcome> {
         let _waiting = self.waiting.lock().await;
-        let key = (demand.revision, demand.audience.clone());
+        let key = (demand.share.revision, demand.share.audience.clone());
         if let Some(encoded) = self.built.lock().await.get(&key).and_then(Weak::upgrade) {
-            return Some(Outcome::Ready(self.payload(demand.revision, &encoded)));
+            return Some(Outcome::Ready(self.payload(key.0, &encoded)));
         }
         let Ok(memory) = self.memory.reserve(demand.bytes).await else {
             sleep(WAIT_PAUSE).await;
             return None;
         };
         let (mut reader, large) = (ReadThread::default(), source());
-        let events = (&demand.audience, demand.subs.clone());
-        self.build(&mut reader, &large, events, memory).await.ok()
+        self.build(&mut reader, &large, &demand.share, memory)
+            .await
+            .ok()
     }
 
     async fn build(
         &self,
         reader: &mut ReadThread,
         large: &LargeRevision,
-        (audience, subs): (&Audience, Subs),
+        share: &Share,
         mut memory: ResponseMemory,
     ) -> Result<Outcome, ReadError> {
+        let Share { audience, subs, .. } = share.clone();
         let mut built = self.built.lock().await;
         built.retain(|_, encoded| encoded.strong_count() > 0);
         let (revision, key) = (large.revision, (large.revision, audience.clone()));
@@ -284,15 +304,11 @@ impl LargeResponses {
             AdmissionEvent::ResponseRefused.count();
             return Ok(Outcome::TooLarge);
         }
-        let (source, audience) = (large.clone(), audience.clone());
         if !memory.try_grow(bytes) {
-            return Ok(Outcome::Postponed(Arc::new(Demand {
-                revision,
-                audience,
-                subs,
-                bytes,
-            })));
+            let share = share.clone();
+            return Ok(Outcome::Postponed(Arc::new(Demand { share, bytes })));
         }
+        let source = large.clone();
         let message_bytes = match audience.1.fragment {
             true => self.fragment_bytes,
             false => usize::MAX,

@@ -5,7 +5,8 @@
 //! range instead of once per watcher. A watcher is in one of four states:
 //!
 //! - Synced: all events matched so far are in its queue. New events reach it through its group.
-//! - Catching up: it needs events from the history, and takes turns with other watchers.
+//! - Catching up: it needs events from the history, and takes turns with other watchers. If its next
+//!   revision is large and its events there are *located*, it waits in a separate line.
 //! - Stalled: its stream's queue is full. It is skipped until the queue has space.
 //! - Postponed: its next response is large, and waits for memory. It is skipped meanwhile.
 //!
@@ -15,14 +16,17 @@
 
 use super::{
     intervals::{End, Intervals},
-    large::Demand,
+    large::{Demand, Subs},
     permission::Permission,
 };
 use bytes::Bytes;
 use slab::Slab;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    ops::Range,
+    ops::{
+        Bound::{Excluded, Unbounded},
+        Range,
+    },
     sync::Arc,
 };
 use sternpost_storage::Event;
@@ -141,6 +145,8 @@ pub struct Watcher {
     state: WatcherState,
     /// Orders the watchers that are catching up by how long they have waited for a turn.
     ticket: u64,
+    /// Where its events are in `next_revision`, if that is large and has been searched.
+    location: Option<Subs>,
 }
 
 /// The parts of a watch that are needed to send events to it. A group keeps a copy for each of its
@@ -178,6 +184,9 @@ struct GroupSlot {
 /// A group with matching events, and the indexes of these events in ascending order.
 pub type Hits = (GroupKey, Vec<u32>);
 
+/// The revision and the sub-revision of a located watcher's first event, and the watcher.
+type Place = (i64, i64, WatcherKey);
+
 /// All watchers of one hub.
 #[derive(Default)]
 pub struct Registry {
@@ -187,6 +196,10 @@ pub struct Registry {
     by_revision: BTreeSet<(i64, WatcherKey)>,
     /// The watchers that are catching up, sorted by their tickets.
     by_ticket: BTreeSet<(u64, WatcherKey)>,
+    /// The located watchers, which are in neither of these sets, with their last sub-revisions.
+    located: BTreeMap<Place, i64>,
+    /// The last result of [`Registry::next_located`].
+    located_last: Place,
     /// The postponed watchers, in the order in which they began to wait.
     postponed: BTreeMap<u64, (WatcherKey, Arc<Demand>)>,
     tickets: u64,
@@ -204,6 +217,7 @@ impl Registry {
             quiet: true,
             state: WatcherState::Stalled,
             ticket: self.tickets,
+            location: None,
         });
         let key = WatcherKey::try_from(slot).expect("fewer watchers than u32::MAX");
         if synced {
@@ -278,8 +292,21 @@ impl Registry {
         self.leave(key);
         let watcher = &mut self.watchers[key as usize];
         watcher.state = WatcherState::CatchingUp;
-        self.by_revision.insert((watcher.watch.next_revision, key));
-        self.by_ticket.insert((watcher.ticket, key));
+        let revision = watcher.watch.next_revision;
+        if let Some(subs) = &watcher.location {
+            self.located
+                .insert((revision, *subs.start(), key), *subs.end());
+        } else {
+            self.by_revision.insert((revision, key));
+            self.by_ticket.insert((watcher.ticket, key));
+        }
+    }
+
+    /// Records where the events of a watcher's next revision are. It keeps them while it is stalled.
+    pub fn set_located(&mut self, key: WatcherKey, subs: Subs) {
+        self.leave(key);
+        self.watchers[key as usize].location = Some(subs);
+        self.set_catching_up(key);
     }
 
     /// Marks a watcher as stalled.
@@ -310,6 +337,7 @@ impl Registry {
         self.tickets += 1;
         let watcher = &mut self.watchers[key as usize];
         (watcher.watch.next_revision, watcher.ticket) = (next_revision, self.tickets);
+        watcher.location = None;
         if let WatcherState::Synced(GroupSlot { group, position }) = watcher.state {
             let members = &mut self.synced.groups[group as usize].members;
             members[position as usize].next_revision = next_revision;
@@ -338,17 +366,17 @@ impl Registry {
         self.is_furthest_next = !self.is_furthest_next;
     }
 
-    /// The number of watchers that are catching up.
+    /// The number of watchers that wait for a turn.
     pub fn catching_up_len(&self) -> usize {
         self.by_ticket.len()
     }
 
-    /// Whether any watcher is catching up.
+    /// Whether any watcher waits for a turn.
     pub fn has_turns(&self) -> bool {
         !self.by_ticket.is_empty()
     }
 
-    /// The watchers that are catching up from a revision in `from..=to`, sorted by that revision.
+    /// The watchers that wait for a turn from a revision in `from..=to`, sorted by that revision.
     pub fn catching_up_in(&self, from: i64, to: i64) -> Vec<WatcherKey> {
         if from > to {
             return Vec::new();
@@ -356,6 +384,40 @@ impl Registry {
         self.by_revision
             .range((from, WatcherKey::MIN)..=(to, WatcherKey::MAX))
             .map(|(_, key)| *key)
+            .collect()
+    }
+
+    /// The watchers that are catching up from before `revision`, including the located ones.
+    pub fn behind(&self, revision: i64) -> Vec<WatcherKey> {
+        let located = self.located.range(..(revision, i64::MIN, WatcherKey::MIN));
+        let mut all = self.catching_up_in(i64::MIN, revision - 1);
+        all.extend(located.map(|((_, _, key), _)| *key));
+        all
+    }
+
+    /// Whether any located watcher waits for its events.
+    pub fn has_located(&self) -> bool {
+        !self.located.is_empty()
+    }
+
+    /// The next located watcher, with its events. The calls go round in the order of the history, so
+    /// new watchers of an old revision can't starve those of a later one.
+    pub fn next_located(&mut self) -> Option<(WatcherKey, Subs)> {
+        let mut later = self.located.range((Excluded(self.located_last), Unbounded));
+        let (&place, &last) = later.next().or_else(|| self.located.first_key_value())?;
+        self.located_last = place;
+        let (_, first, key) = place;
+        Some((key, first..=last))
+    }
+
+    /// The located watchers all of whose events are among these sub-revisions.
+    pub fn located_within(&self, revision: i64, subs: &Subs) -> Vec<WatcherKey> {
+        let (first, last) = subs.clone().into_inner();
+        self.located
+            .range((revision, first, WatcherKey::MIN)..)
+            .take_while(|(place, _)| **place <= (revision, last, WatcherKey::MAX))
+            .filter(|(_, end)| **end <= last)
+            .map(|((_, _, key), _)| *key)
             .collect()
     }
 
@@ -401,8 +463,13 @@ impl Registry {
             WatcherState::Stalled => {}
             WatcherState::Postponed(ticket) => drop(self.postponed.remove(&ticket)),
             WatcherState::CatchingUp => {
-                self.by_revision.remove(&(watcher.watch.next_revision, key));
-                self.by_ticket.remove(&(watcher.ticket, key));
+                let revision = watcher.watch.next_revision;
+                if let Some(subs) = &watcher.location {
+                    self.located.remove(&(revision, *subs.start(), key));
+                } else {
+                    self.by_revision.remove(&(revision, key));
+                    self.by_ticket.remove(&(watcher.ticket, key));
+                }
             }
             WatcherState::Synced(group_slot) => {
                 self.synced_total -= 1;

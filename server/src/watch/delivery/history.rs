@@ -5,20 +5,14 @@
 //! the history, and each revision would be read many times.
 
 use super::{Delivery, SessionKey, events::Memo};
-use crate::error::ApiError;
 use crate::watch::{
-    large::{Audience, Demand, Outcome, Outcomes},
     queue::Origin,
     registry::{Selector, Watch, WatcherKey},
     response::Notice,
     session::End,
     turn::{HistoryTurn, Matches},
 };
-use std::{
-    collections::{HashMap, HashSet},
-    ops::Range,
-    sync::Arc,
-};
+use std::{collections::HashMap, ops::Range};
 
 /// More watchers than this don't skip revisions, because they would no longer share their turns.
 const SKIPPING_WATCHERS_MAX: usize = 16;
@@ -31,7 +25,7 @@ impl Delivery {
 
     /// Cancels the watchers that are catching up and need compacted revisions.
     pub fn cancel_compacted(&mut self, compact_revision: i64) {
-        for watcher in self.registry.catching_up_in(i64::MIN, compact_revision - 1) {
+        for watcher in self.registry.behind(compact_revision) {
             let Watch { session, id, .. } = self.registry.get(watcher).watch;
             self.end_compacted(session, id, compact_revision);
         }
@@ -50,7 +44,7 @@ impl Delivery {
 
     /// Ends every stream in which a watcher is catching up.
     pub fn end_catching_up(&mut self, end: End) {
-        for watcher in self.registry.catching_up_in(i64::MIN, i64::MAX) {
+        for watcher in self.registry.behind(i64::MAX) {
             let session = self.registry.get(watcher).watch.session;
             self.sessions[session as usize].end(end);
             self.stall(watcher);
@@ -93,8 +87,8 @@ impl Delivery {
 
     /// The events of a turn that watchers need with their previous values.
     pub fn previous_wanted(&self, turn: &HistoryTurn) -> Vec<u32> {
-        let due = self.registry.catching_up_in(turn.from, turn.to);
-        let matches = due
+        let matches = self
+            .due(turn)
             .into_iter()
             .map(|key| &self.registry.get(key).watch)
             .filter(|watch| watch.form.prev_kv && self.accepts_turn(watch.session))
@@ -106,7 +100,7 @@ impl Delivery {
     pub fn catch_up(&mut self, turn: &HistoryTurn) {
         let mut batch = turn.batch();
         let mut shared: HashMap<Matches, (Vec<u32>, Memo)> = HashMap::new();
-        for key in self.take_due(turn.from, turn.to) {
+        for key in self.stall_full(self.due(turn)) {
             let watch = &self.registry.get(key).watch;
             let matches = turn.matches(&watch.selector);
             if !matches.is_empty() {
@@ -128,78 +122,24 @@ impl Delivery {
         }
     }
 
-    /// The distinct keys and forms of the watchers that wait for a large revision.
-    pub fn audiences(&mut self, revision: i64) -> Vec<Audience> {
-        let due = self.take_due(revision, revision);
-        let distinct: HashSet<_> = due.into_iter().map(|key| self.audience(key)).collect();
-        distinct.into_iter().collect()
-    }
-
-    fn audience(&self, key: WatcherKey) -> Audience {
-        let watch = &self.registry.get(key).watch;
-        (watch.selector.clone(), watch.form)
-    }
-
-    /// Delivers a large revision to the watchers of these audiences, or postpones or cancels them.
-    pub fn catch_up_large(&mut self, revision: i64, outcomes: &Outcomes) {
-        for key in self.registry.catching_up_in(revision, revision) {
-            let recipient = self.registry.recipient(key);
-            match outcomes.get(&self.audience(key)) {
-                None => {}
-                Some(Outcome::Ready(parts)) if parts.is_empty() => self.complete(key, revision),
-                Some(Outcome::Ready(parts))
-                    if self.has_space(recipient.session, Origin::History) =>
-                {
-                    self.send(&[recipient], parts, Origin::History);
-                    self.complete(key, revision);
-                }
-                Some(Outcome::Ready(_)) => self.stall(key),
-                Some(Outcome::Postponed(demand)) => {
-                    self.registry.set_postponed(key, demand.clone())
-                }
-                Some(Outcome::TooLarge) => {
-                    self.remove_watch(recipient.session, recipient.id);
-                    let notice = Notice {
-                        revision: revision - 1,
-                        watch_id: recipient.id,
-                        canceled: true,
-                        cancel_reason: ApiError::ResponseTooLarge.text().into(),
-                        ..Notice::default()
-                    };
-                    self.notify(recipient.session, notice);
-                }
-            }
-        }
-    }
-
-    /// The response that has waited longest for memory.
-    pub fn next_demand(&self) -> Option<&Arc<Demand>> {
-        self.registry.postponed().next().map(|(_, demand)| demand)
-    }
-
-    /// Lets the watchers that wait for this response catch up again.
-    pub fn resume_postponed(&mut self, demand: &Demand) {
-        let postponed = self.registry.postponed();
-        let due: Vec<_> = postponed
-            .filter(|(_, it)| it.revision == demand.revision && it.audience == demand.audience)
-            .map(|(key, _)| *key)
-            .collect();
-        for key in due {
-            self.registry.set_catching_up(key);
+    /// The watchers whose next events a turn has.
+    fn due(&self, turn: &HistoryTurn) -> Vec<WatcherKey> {
+        match &turn.part {
+            Some(subs) => self.registry.located_within(turn.from, subs),
+            None => self.registry.catching_up_in(turn.from, turn.to),
         }
     }
 
     /// Records that a watcher's queue has all its events up to `revision`.
-    fn complete(&mut self, key: WatcherKey, revision: i64) {
+    pub(super) fn complete(&mut self, key: WatcherKey, revision: i64) {
         self.registry.advance(key, revision + 1);
         if revision >= self.matched {
             self.registry.set_synced(key);
         }
     }
 
-    /// Returns the watchers that a turn serves, and stalls those whose queues are full.
-    fn take_due(&mut self, from: i64, to: i64) -> Vec<WatcherKey> {
-        let mut due = self.registry.catching_up_in(from, to);
+    /// Stalls the watchers whose queues are full, and returns the others.
+    pub(super) fn stall_full(&mut self, mut due: Vec<WatcherKey>) -> Vec<WatcherKey> {
         due.retain(|key| {
             let accepts = self.accepts_turn(self.registry.get(*key).watch.session);
             if !accepts {

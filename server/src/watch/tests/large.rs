@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     error::ApiError,
     watch::{
-        large::{LargeResponses, LargeRevision, Outcome, Outcomes},
+        large::{LargeResponses, LargeRevision, Outcome},
         read_thread::ReadThread,
         registry::{Form, Selector},
     },
@@ -54,38 +54,72 @@ fn delete_all(world: &mut World) {
     world.apply(vec![EntryPayload::Command(Arc::new(command))]);
 }
 
-/// Builds the responses for the next turn, which must be too large.
-async fn outcomes(world: &mut World, responses: &LargeResponses) -> (i64, Outcomes) {
-    let from = world.delivery.next_turn().unwrap();
-    let limits = TurnLimits {
+fn turn_limits(world: &World) -> TurnLimits {
+    TurnLimits {
         revisions: 10,
         bytes: 1 << 20,
         previous: world.previous_limits,
-    };
-    let mut turn = HistoryTurn::read(world.reads.view(), from, limits).unwrap();
-    turn.read_previous(&world.delivery.previous_wanted(&turn));
-    assert!(turn.is_too_large);
-    let large = LargeRevision {
-        view: turn.view,
-        revision: from,
-        previous: world.previous_limits,
-    };
-    let (mut outcomes, mut reader) = (Outcomes::new(), ReadThread::default());
-    for (audience, subs) in large.locate(world.delivery.audiences(from)).unwrap() {
-        let outcome = match subs {
-            Some(subs) => responses.get(&mut reader, &large, &audience, subs).await,
-            None => Ok(Outcome::Ready(Vec::new())),
-        };
-        outcomes.insert(audience, outcome.unwrap());
     }
-    (from, outcomes)
 }
 
-async fn serve(world: &mut World) {
+fn large(world: &World, revision: i64) -> LargeRevision {
+    LargeRevision {
+        view: world.reads.view(),
+        revision,
+        previous: world.previous_limits,
+    }
+}
+
+/// Takes the next turn, which must be too large.
+fn locate(world: &mut World) {
+    let from = world.delivery.next_turn().unwrap();
+    let mut turn = HistoryTurn::read(world.reads.view(), from, turn_limits(world)).unwrap();
+    turn.read_previous(&world.delivery.previous_wanted(&turn));
+    assert!(turn.is_too_large);
+    let selectors = world.delivery.unlocated(from);
+    let locations = large(world, from).locate(selectors).unwrap();
+    world.delivery.locate(from, &locations);
+}
+
+/// Serves the located watchers. Returns the number of parts and of large responses.
+async fn serve_located(world: &mut World) -> (usize, usize) {
     let responses = LargeResponses::new(world.memory.clone(), FRAGMENT_BYTES);
-    let (revision, outcomes) = outcomes(world, &responses).await;
-    world.delivery.catch_up_large(revision, &outcomes);
+    let (mut reader, mut parts, mut built) = (ReadThread::default(), 0, 0);
+    while let Some(share) = world.delivery.next_share() {
+        let mut turn =
+            HistoryTurn::read_part(world.reads.view(), &share, turn_limits(world)).unwrap();
+        turn.read_previous(&world.delivery.previous_wanted(&turn));
+        world.serve(&turn);
+        parts += 1;
+        if !turn.covers(&share) {
+            let large = large(world, share.revision);
+            let outcome = responses.get(&mut reader, &large, &share).await.unwrap();
+            world.delivery.catch_up_large(&share, &outcome);
+            built += 1;
+        }
+    }
+    (parts, built)
+}
+
+async fn serve(world: &mut World) -> (usize, usize) {
+    locate(world);
     assert!(!world.delivery.wants_history());
+    serve_located(world).await
+}
+
+/// A stream with a watch for every `step`th key, after the deletion of all keys.
+fn deleted_with_watches(keys: usize, value_bytes: usize, step: usize) -> (World, SessionKey) {
+    let (mut world, stream) = world(1 << 30, keys, value_bytes);
+    let form = Form {
+        prev_kv: value_bytes > 0,
+        ..Form::default()
+    };
+    for number in (0..keys).step_by(step) {
+        watch(&mut world, stream, (&format!("k{number:05}"), ""), form);
+    }
+    delete_all(&mut world);
+    world.lag();
+    (world, stream)
 }
 
 fn received(world: &mut World, stream: SessionKey) -> Vec<pb::WatchResponse> {
@@ -149,10 +183,12 @@ async fn hubs_share_a_response_while_it_is_in_memory() {
     delete_all(&mut world);
     world.lag();
     let responses = LargeResponses::new(world.memory.clone(), FRAGMENT_BYTES);
-    let mut buffers = Vec::new();
+    locate(&mut world);
+    let (mut reader, mut buffers) = (ReadThread::default(), Vec::new());
     for _ in 0..2 {
-        let (_, outcomes) = outcomes(&mut world, &responses).await;
-        let Some(Outcome::Ready(parts)) = outcomes.into_values().next() else {
+        let share = world.delivery.next_share().unwrap();
+        let large = large(&world, share.revision);
+        let Ok(Outcome::Ready(parts)) = responses.get(&mut reader, &large, &share).await else {
             panic!("the response fits");
         };
         buffers.push(parts[0].encoded.clone());
@@ -168,7 +204,7 @@ async fn only_a_watch_whose_response_can_never_fit_is_cancelled() {
     delete_all(&mut world);
     world.lag();
     serve(&mut world).await;
-    let [cancelled, served] = &received(&mut world, stream)[..] else {
+    let [served, cancelled] = &received(&mut world, stream)[..] else {
         panic!("each watch gets one response");
     };
     assert!(cancelled.canceled && cancelled.events.is_empty());
@@ -196,11 +232,83 @@ async fn a_watch_outlasts_a_shortage_of_any_length() {
     let demand = world.delivery.next_demand().unwrap().clone();
     let outcome = responses.get_postponed(&demand, || panic!("there is no memory"));
     assert!(outcome.await.is_none());
-    world.delivery.resume_postponed(&demand);
+    world.delivery.resume_postponed(&demand.share);
     assert!(world.delivery.next_demand().is_none());
     assert_eq!(received(&mut world, stream), []);
 
     world.other_requests.set(0);
-    serve(&mut world).await;
+    serve_located(&mut world).await;
     assert_eq!(received(&mut world, stream)[0].events.len(), 60);
+}
+
+#[tokio::test]
+async fn the_watchers_of_single_keys_share_their_reads() {
+    // The second revision is large only because of its previous values.
+    for (keys, value_bytes, step, parts) in [(30_000, 0, 7, 5), (100, 100_000, 1, 3)] {
+        let (mut world, stream) = deleted_with_watches(keys, value_bytes, step);
+        assert_eq!(serve(&mut world).await, (parts, 0));
+        let responses = received(&mut world, stream);
+        assert_eq!(responses.len(), keys.div_ceil(step));
+        for response in responses {
+            let [event] = &response.events[..] else {
+                panic!("{} events", response.events.len());
+            };
+            let key = format!("k{:05}", response.watch_id as usize * step);
+            assert_eq!(event.kv.as_ref().unwrap().key, key);
+            let previous = event.prev_kv.as_ref().map_or(0, |it| it.value.len());
+            assert_eq!(previous, value_bytes);
+        }
+        assert_eq!(world.delivery.counts().slow_watchers, 0);
+    }
+}
+
+#[test]
+fn an_unrelated_watcher_does_not_wait_for_the_parts() {
+    let (mut world, stream) = world(1 << 30, 30_000, 0);
+    for span in [("k", "l"), ("k00007", ""), ("other", "")] {
+        watch(&mut world, stream, span, Form::default());
+    }
+    delete_all(&mut world);
+    world.write("put other 1");
+    world.lag();
+    locate(&mut world);
+    let turn = world.read_history(10).unwrap();
+    world.serve(&turn);
+    let responses = received(&mut world, stream);
+    assert_eq!(Vec::from_iter(responses.iter().map(|it| it.watch_id)), [2]);
+    assert!(world.delivery.wants_part() && !world.delivery.wants_history());
+}
+
+#[test]
+fn no_part_is_read_for_watchers_that_have_left_or_are_compacted() {
+    let (mut world, stream) = deleted_with_watches(30_000, 0, 10_000);
+    locate(&mut world);
+    world.delivery.cancel(stream, 0, 0);
+    let share = world.delivery.next_share().unwrap();
+    assert_eq!(share.subs, 10_000..=10_000);
+    world.delivery.cancel_compacted(share.revision);
+    assert!(world.delivery.wants_part());
+    world.delivery.cancel_compacted(share.revision + 1);
+    assert!(world.delivery.next_share().is_none());
+    let responses = received(&mut world, stream);
+    assert!(responses.len() == 3 && responses.iter().all(|it| it.canceled));
+}
+
+#[test]
+fn located_watchers_are_selected_in_rotation() {
+    let (mut world, _) = deleted_with_watches(30_000, 0, 10_000);
+    locate(&mut world);
+    let firsts = [(); 4].map(|()| *world.delivery.next_share().unwrap().subs.start());
+    assert_eq!(firsts, [0, 10_000, 20_000, 0]);
+}
+
+#[tokio::test]
+async fn a_slow_stream_needs_no_second_search() {
+    let (mut world, stream) = deleted_with_watches(400, 100_000, 1);
+    serve(&mut world).await;
+    let first = received(&mut world, stream).len();
+    assert!(first < 400, "the queue was full");
+    assert!(!world.delivery.wants_history());
+    serve_located(&mut world).await;
+    assert_eq!(first + received(&mut world, stream).len(), 400);
 }
