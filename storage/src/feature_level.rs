@@ -30,6 +30,9 @@ pub const UPDATES_PASS_QUOTAS: u32 = LAYERED_RULES;
 /// From this level on, a command can raise the revision, and skipped revisions count as compacted.
 pub const JUMPS: u32 = 4;
 
+/// From this level on, conditional updates exceed a quota only by a margin.
+pub const BOUNDED_QUOTAS: u32 = JUMPS;
+
 /// The newest level that this version implements.
 const NEWEST: u32 = JUMPS;
 

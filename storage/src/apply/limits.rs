@@ -4,14 +4,14 @@ use super::Response;
 use crate::{
     error::{ReadError, Rejection},
     event::StateChange,
-    feature_level::LAYERED_RULES,
+    feature_level::{BOUNDED_QUOTAS, LAYERED_RULES},
     limits::{self, RULES_MAX, has_expired, identity, quota_prefixes, size, subject},
     mvcc::{digest::DigestRecord, write_txn::WriteTxn, writer::Writer},
 };
 use bytes::Bytes;
 use sternpost_proto::{
     internal::LimitChange,
-    sternpostpb::{LimitRule, PrefixSize},
+    sternpostpb::{LimitRule, PrefixSize, limit_rule::Kind},
 };
 
 /// Removes and sets rules. The changes of earlier entries must have been written to the engine.
@@ -30,6 +30,7 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &LimitChange) -> Result<Res
         // A clone of the prefix would keep the entry's whole buffer alive.
         let own = LimitRule {
             prefix: Bytes::copy_from_slice(&rule.prefix),
+            initial_excess_bytes: 0,
             ..rule.clone()
         };
         match rules.binary_search_by(|it| order(it, rule)) {
@@ -41,10 +42,25 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &LimitChange) -> Result<Res
         return Err(Rejection::TooManyRules.into());
     }
     let sizes = sizes(txn.writer(), &rules, change)?;
+    if txn.cluster().feature_level() >= BOUNDED_QUOTAS {
+        let is_set = |rule: &LimitRule| change.set.iter().any(|it| order(it, rule).is_eq());
+        for rule in rules.iter_mut().filter(|it| is_set(it)) {
+            rule.initial_excess_bytes = excess_bytes(rule, &sizes);
+        }
+    }
     let row = limits::store(txn.writer(), rules, sizes);
     txn.digest(DigestRecord::Limits(&row));
     txn.changed(StateChange::Limits);
     Ok(Response::Empty)
+}
+
+/// By how much a prefix is above an enforced quota of bytes; 0 for other rules.
+fn excess_bytes(rule: &LimitRule, sizes: &[PrefixSize]) -> u64 {
+    let is_enforced = rule.kind() == Kind::QuotaBytes && !rule.only_warns;
+    let size = sizes
+        .iter()
+        .find(|it| is_enforced && it.prefix == rule.prefix);
+    size.map_or(0, |size| size.bytes.saturating_sub(rule.limit))
 }
 
 /// The current size of each prefix that has a quota in `rules`.

@@ -1,12 +1,13 @@
 //! Finds the quota that a write would exceed, before the write changes anything.
 //!
 //! Only the net effect counts. So a write that doesn't grow a prefix always passes, even if the prefix
-//! is above its quota. So does a small conditional update of existing keys: Kubernetes marks an
-//! object and records its last status before it deletes it, and the values may be encrypted.
+//! is above its quota. Small conditional updates of existing keys may use a margin above the quota:
+//! Kubernetes marks an object and records its last status before it deletes it. The values may be
+//! encrypted, so these updates look like any others.
 
 use crate::{
     error::Fault,
-    feature_level::UPDATES_PASS_QUOTAS,
+    feature_level::{BOUNDED_QUOTAS, UPDATES_PASS_QUOTAS},
     limits::size::{KeyChange, value_bytes},
     mvcc::{current, visit::Values, write_txn::WriteTxn},
     span::KeySpan,
@@ -21,6 +22,12 @@ use sternpost_proto::{
 /// What a conditional update may add to a full prefix. A pod's last status has up to 12 KiB of
 /// termination messages.
 const UPDATE_BYTES_MAX: u64 = 16 << 10;
+/// An update may take this fraction of what is left of the margin. So large updates are refused first,
+/// and leave room for the small ones that mark objects for deletion.
+const MARGIN_LEFT_DIVISOR: u64 = 4;
+/// The margin is this fraction of the quota, but admits at least one update of the largest size.
+const MARGIN_DIVISOR: u64 = 4;
+const MARGIN_BYTES_MIN: u64 = MARGIN_LEFT_DIVISOR * UPDATE_BYTES_MAX;
 
 /// An operation that a command will execute.
 #[derive(Clone, Copy)]
@@ -37,7 +44,7 @@ pub(super) fn has_any(txn: &WriteTxn<'_>) -> bool {
     !txn.cluster().limits.sizes().is_empty()
 }
 
-/// The bytes that a transaction may add to existing keys, however full their prefix is.
+/// The bytes that a transaction may add to existing keys of a full prefix, at most.
 pub(super) fn allowance(txn: &WriteTxn<'_>, request: &TxnRequest) -> u64 {
     match txn.cluster().feature_level() >= UPDATES_PASS_QUOTAS && !request.compare.is_empty() {
         true => UPDATE_BYTES_MAX,
@@ -71,12 +78,24 @@ pub(super) fn exceeded(
             }
         })?;
         let only_updates = effects.values().all(|(before, _)| before.is_some());
+        let allowance = allowance.min(margin_share(txn, rule, used));
         let room = room.max(if only_updates { allowance } else { 0 });
         if u64::try_from(growth).is_ok_and(|growth| growth > room) {
             return Ok(Some(rule.clone()));
         }
     }
     Ok(None)
+}
+
+/// What one update may take of the margin. If the prefix was above the quota when the rule was set, the
+/// margin begins at that size, so that the prefix can be emptied.
+fn margin_share(txn: &WriteTxn<'_>, rule: &LimitRule, used: u64) -> u64 {
+    if txn.cluster().feature_level() < BOUNDED_QUOTAS {
+        return u64::MAX;
+    }
+    let full = rule.limit.saturating_add(rule.initial_excess_bytes);
+    let margin = MARGIN_BYTES_MIN.max(full / MARGIN_DIVISOR);
+    full.saturating_add(margin).saturating_sub(used) / MARGIN_LEFT_DIVISOR
 }
 
 /// An upper bound that needs no read.

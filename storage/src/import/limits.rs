@@ -22,9 +22,12 @@ impl Importer {
         if rules.is_empty() {
             return Ok(());
         }
-        let level = match rules.is_sorted_by(|one, next| subject(one) < subject(next)) {
-            true => feature_level::LIMITS,
-            false => feature_level::LAYERED_RULES,
+        let level = if rules.iter().any(|rule| rule.initial_excess_bytes > 0) {
+            feature_level::BOUNDED_QUOTAS
+        } else if rules.is_sorted_by(|one, next| subject(one) < subject(next)) {
+            feature_level::LIMITS
+        } else {
+            feature_level::LAYERED_RULES
         };
         let writer = &mut self.writer;
         let prefixes = quota_prefixes(&rules).into_iter();
@@ -34,5 +37,26 @@ impl Importer {
         writer.state.digest = digest::record(writer.state.digest, DigestRecord::Limits(&row));
         self.require_level(level);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::Memory;
+    use std::sync::Arc;
+
+    /// An older member would drop the field at the next change of the rules, and diverge.
+    #[test]
+    fn a_quota_that_was_set_below_its_prefix_needs_level_four() {
+        for (initial_excess_bytes, level) in [(0, 2), (1, 4)] {
+            let mut importer = Importer::on(Arc::new(Memory::default())).unwrap();
+            importer.limits(&[LimitRule {
+                initial_excess_bytes,
+                ..LimitRule::default()
+            }]);
+            importer.store_limits().unwrap();
+            assert_eq!(importer.writer.cluster.feature_level(), level);
+        }
     }
 }

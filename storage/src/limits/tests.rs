@@ -198,27 +198,70 @@ fn store_at(level: u32) -> Store {
     store
 }
 
+/// A store whose prefix `a/` has the key `a/1` with a value of this length, and then gets a quota.
+fn store_with_quota(level: u32, length: usize, limit: u64) -> Store {
+    let mut store = store_at(level);
+    let quota = LimitRule {
+        kind: Kind::QuotaBytes.into(),
+        prefix: bytes("a/"),
+        limit,
+        // A client's value has no effect.
+        initial_excess_bytes: 1 << 40,
+        ..LimitRule::default()
+    };
+    let change = LimitChange {
+        counted_revision: store.put("a/1", &"v".repeat(length)),
+        counted: vec![store.view().prefix_size(&quota.prefix).unwrap()],
+        set: vec![quota],
+        ..LimitChange::default()
+    };
+    store.run(Verb::Limits(change)).response.unwrap();
+    store
+}
+
+/// Grows `a/1` by conditional updates of `step` bytes, at most 40 times. Returns how many have passed.
+fn grow(store: &mut Store, step: usize) -> usize {
+    let passes = |_: &usize| {
+        let length = store.view().limits().sizes()[0].bytes as usize - "a/1".len();
+        let mut txn = success(vec![put_op("a/1", &"v".repeat(length + step))]);
+        txn.compare.push(version_is("missing", 0));
+        matches!(store.run(Verb::Txn(txn)).response, Ok(Response::Txn(_)))
+    };
+    (0..40).take_while(passes).count()
+}
+
+#[test]
+fn conditional_updates_end_within_a_margin_from_level_four_on() {
+    for (length, limit, bound) in [
+        (0, 100_000, 165_536),
+        (999_997, 1_000_000, 1_250_000),
+        (999_997, 1000, 1_250_000),
+    ] {
+        let mut store = store_with_quota(4, length, limit);
+        // Other changes of the rules don't move the margin, and each size leaves room for smaller ones.
+        for step in [16_384, 4000, 1000, 200] {
+            assert!((1..40).contains(&grow(&mut store, step)), "{limit} {step}");
+            let change = Verb::Limits(LimitChange::default());
+            store.run(change).response.unwrap();
+        }
+        let size = store.view().limits().sizes()[0].bytes;
+        assert!((bound - 1000..bound).contains(&size), "{limit}: {size}");
+
+        let mut earlier = store_with_quota(3, length, limit);
+        assert_eq!(earlier.view().limits().rules()[0].initial_excess_bytes, 0);
+        assert_eq!(grow(&mut earlier, 16_384), 40);
+    }
+}
+
 #[test]
 fn a_small_conditional_update_passes_a_full_quota_from_level_three_on() {
-    for level in [2, 3] {
-        let mut store = store_at(level);
-        let quota = LimitRule {
-            kind: Kind::QuotaBytes.into(),
-            prefix: bytes("a/"),
-            ..LimitRule::default()
-        };
-        let change = LimitChange {
-            counted_revision: store.put("a/1", ""),
-            counted: vec![store.view().prefix_size(&quota.prefix).unwrap()],
-            set: vec![quota],
-            ..LimitChange::default()
-        };
-        store.run(Verb::Limits(change)).response.unwrap();
+    for level in [2, 3, 4] {
+        let mut store = store_with_quota(level, 0, 0);
         for (keys, length, is_conditional, expected) in [
             (&["a/1"][..], 1, false, false),
             (&["a/1", "a/new"], 1, true, false),
             (&["a/1"], 16_385, true, false),
-            (&["a/1", "b/new"], 16_384, true, level == 3),
+            (&["a/1", "b/new"], 16_384, true, level >= 3),
         ] {
             let mut txn = success(
                 keys.iter()
