@@ -251,6 +251,36 @@ async fn a_live_sternpost_is_migrated() {
     migrate_from(Kind::Sternpost).await;
 }
 
+#[test]
+fn limits_that_change_during_a_migration_are_copied() {
+    let source = source(Kind::Sternpost, 1).start();
+    let limit = |endpoint: &str, line: &str| {
+        let mut limit = Command::new(binaries::sternpost());
+        limit.arg("limit").args(line.split(' '));
+        let output = limit
+            .args(["--endpoints", endpoint])
+            .output()
+            .expect("it runs");
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).expect("it is text")
+    };
+    limit(source.endpoint(0), "set --prefix /old/ --quota-keys 5");
+    let dir = dir();
+    let data = dir.path().join("data");
+    let migration = Migration::start(source.endpoint(0), &data, &[]);
+    migration.wait_for_message(READY);
+    limit(source.endpoint(0), "set --prefix /new/ --quota-keys 5");
+    limit(source.endpoint(0), "remove --prefix /old/");
+    migration.request_switch();
+    let (code, _, stderr) = migration.wait_end();
+    assert_eq!(code, 0, "{stderr}");
+    let rules = limit(serve(&data).endpoint(), "list");
+    assert!(
+        rules.contains("/new/") && !rules.contains("/old/"),
+        "{rules}"
+    );
+}
+
 /// Tests three failures during a migration. The migration process is killed and restarted. The
 /// member that it reads from dies. A client continues to write after the switch was requested.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

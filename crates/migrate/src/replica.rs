@@ -34,6 +34,8 @@ pub struct Replica<'a> {
     /// The result of [`SourceCluster::users`], fetched just before users and roles were last copied. If a
     /// later call returns something else, users or roles have changed and must be copied again.
     users: String,
+    /// Whether the source runs Sternpost. In etcd, the rules of `sternpost limit` are not in force.
+    has_limits: bool,
 }
 
 impl<'a> Replica<'a> {
@@ -46,10 +48,6 @@ impl<'a> Replica<'a> {
         on_progress: &mut dyn FnMut(usize),
     ) -> Result<Self, MigrateError> {
         snapshot::import(file, store, on_progress)?;
-        // Without an origin, the source runs etcd, where the rules are not in force.
-        if snapshot::origin(file)?.is_some() {
-            snapshot::import_limits(file, store)?;
-        }
         let leases = snapshot::leases(file)?;
         let leases = leases.iter().map(|lease| (lease.id.0, lease.ttl_secs));
         let compactions = Compactions::of(file)?;
@@ -66,6 +64,7 @@ impl<'a> Replica<'a> {
             source,
             runtime,
             users,
+            has_limits: snapshot::origin(file)?.is_some(),
         })
     }
 
@@ -114,12 +113,15 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Synchronizes the state that a watch doesn't report: leases, compactions, users and roles.
+    /// Synchronizes the state that a watch doesn't report: leases, compactions, users, roles and limits.
     /// If `all` is true, leases that the copy already has are looked up again, because a lease may
     /// have been revoked and its ID reused.
     pub fn sync_metadata(&mut self, all: bool, scratch: &Path) -> Result<(), MigrateError> {
         self.sync_leases(all)?;
         self.sync_users(scratch)?;
+        if self.has_limits {
+            (self.store).limits(&self.runtime.block_on(self.source.limits())?);
+        }
         let known = self.compactions.scheduled;
         let compacted = self.runtime.block_on(self.source.compacted_beyond(known))?;
         self.compacted(compacted.unwrap_or(known));

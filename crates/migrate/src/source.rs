@@ -16,6 +16,7 @@ use sternpost_proto::etcdserverpb::{
     self as pb, auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient, watch_request::RequestUnion,
 };
+use sternpost_proto::sternpostpb::{LimitRule, LimitsRequest, inspect_client::InspectClient};
 use sternpost_raft::peer::GrpcTransport;
 use sternpost_tls::TlsDialer;
 use tokio::time::{Instant, sleep, timeout};
@@ -307,6 +308,23 @@ impl SourceCluster {
             all += &format!("{role:?} {:?}\n", permissions.await?.perm);
         }
         Ok(all)
+    }
+
+    /// The rules of `sternpost limit`. There are none if the server doesn't know the request.
+    pub async fn limits(&self) -> Result<Vec<LimitRule>, MigrateError> {
+        let reply = self.send(
+            RPC_TIMEOUT,
+            LimitsRequest {},
+            |channel, request| async move {
+                let client = InspectClient::new(channel);
+                let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+                client.limits(request).await
+            },
+        );
+        match reply.await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+            reply => Ok(reply?.rules),
+        }
     }
 
     /// Lists, activates or deactivates alarms.
