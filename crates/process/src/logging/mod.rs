@@ -173,11 +173,12 @@ impl<S: Subscriber> Layer<S> for LineLayer {
         if metadata.target() == FATAL {
             return true;
         }
-        // Unless the log level is `debug`, only warnings and errors from libraries are logged:
-        // their info messages don't help an operator.
-        let ours = metadata.target().starts_with("sternpost");
-        let max_level = if ours || self.max_level == LevelFilter::DEBUG {
+        // The info messages of libraries don't help an operator, so they need the level `debug`. Their
+        // debug messages describe each timer tick and frame, and would bury all others.
+        let max_level = if metadata.target().starts_with("sternpost") {
             self.max_level
+        } else if self.max_level == LevelFilter::DEBUG {
+            LevelFilter::INFO
         } else if metadata.target().starts_with("openraft") {
             // openraft warns about every failed call to a peer, so let only its errors through.
             // Sternpost itself logs a lost peer once.
@@ -408,6 +409,18 @@ mod tests {
             fatal.starts_with("{\"level\":\"fatal\"") && !fatal.contains("loud"),
             "{fatal}"
         );
+    }
+
+    #[test]
+    fn the_debug_level_adds_only_the_info_messages_of_libraries() {
+        let emit = || {
+            tracing::debug!(target: "openraft::core", "tick");
+            tracing::debug!(target: "h2::codec", "frame");
+            tracing::info!(target: "openraft::core", "vote");
+        };
+        assert_eq!(logged(LogFormat::Json, LogLevel::Info, emit), "");
+        let text = logged(LogFormat::Json, LogLevel::Debug, emit);
+        assert!(text.lines().count() == 1 && text.contains("vote"), "{text}");
     }
 
     #[test]
