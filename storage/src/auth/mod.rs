@@ -11,6 +11,7 @@
 mod etcd_order;
 mod etcd_tree;
 mod memory;
+mod merged;
 mod ranges;
 mod rights;
 mod role;
@@ -25,6 +26,7 @@ use crate::{
 };
 use bytes::Bytes;
 use imbl::OrdMap;
+use merged::MergedRoles;
 use prost::Message;
 use std::{fmt, sync::Arc};
 use sternpost_proto::{
@@ -43,6 +45,8 @@ pub struct AuthStore {
     pub(crate) users: OrdMap<Arc<str>, Arc<UserRecord>>,
     pub(crate) roles: OrdMap<Arc<str>, Arc<Role>>,
     memory_bytes: usize,
+    /// Replaced whenever a user or a role changes.
+    merged: Arc<MergedRoles>,
 }
 
 impl Default for AuthStore {
@@ -56,6 +60,7 @@ impl Default for AuthStore {
             users: OrdMap::new(),
             roles: OrdMap::new(),
             memory_bytes: 0,
+            merged: Arc::default(),
         }
     }
 }
@@ -84,6 +89,7 @@ impl AuthStore {
             None => self.users.remove(name),
         };
         self.memory_bytes -= old.map_or(0, |it| memory::of_user(name, &it));
+        self.merged = Arc::default();
     }
 
     /// Adds or replaces a role, or removes it if `role` is `None`.
@@ -94,6 +100,7 @@ impl AuthStore {
             None => self.roles.remove(name),
         };
         self.memory_bytes -= old.map_or(0, |it| memory::of_role(name, &it));
+        self.merged = Arc::default();
     }
 
     /// Whether authentication is enabled.

@@ -36,10 +36,21 @@ enum Coverage<'a> {
 impl KeyRanges {
     /// Merges the spans. Ignores empty ones.
     pub(super) fn merge<'a>(spans: impl Iterator<Item = KeySpan<'a>>) -> Self {
-        let mut all: Vec<KeyRange> = spans
-            .filter(|span| !span.is_empty())
-            .map(KeyRange::new)
-            .collect();
+        let ranges = spans.filter(|span| !span.is_empty()).map(KeyRange::new);
+        Self::of(ranges.collect())
+    }
+
+    /// Merges several sets. The result shares their keys.
+    pub(super) fn union<'a>(sets: impl Iterator<Item = &'a Self>) -> Self {
+        Self::of(sets.flat_map(|set| &set.0).cloned().collect())
+    }
+
+    /// The memory of the ranges, without their keys.
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.0[..])
+    }
+
+    fn of(mut all: Vec<KeyRange>) -> Self {
         all.sort_by(|a, b| a.from.cmp(&b.from));
         let mut merged: Vec<KeyRange> = Vec::with_capacity(all.len());
         for range in all {
@@ -52,6 +63,7 @@ impl KeyRanges {
                 _ => merged.push(range),
             }
         }
+        merged.shrink_to_fit();
         Self(merged)
     }
 

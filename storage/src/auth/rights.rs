@@ -1,6 +1,6 @@
 //! Permission checks: etcd's rules for each type of request, used by the apply code and by readers.
 
-use super::{AuthStore, ROOT, etcd_tree, ranges::cover, role};
+use super::{AuthStore, ROOT, etcd_tree, merged::SEPARATE_ROLES_MAX, ranges::cover, role};
 use crate::{
     backend::Read,
     cluster::ClusterState,
@@ -197,6 +197,13 @@ impl<'a> Rights<'a> {
                 .then_some(())
                 .ok_or(Rejection::PermissionDenied);
         }
+        let span = KeySpan::new(key, range_end);
+        (has_role(user, ROOT) || self.roles_cover(user, kind, span))
+            .then_some(())
+            .ok_or(Rejection::PermissionDenied)
+    }
+
+    fn roles_cover(&self, user: &UserRecord, kind: Type, span: KeySpan<'_>) -> bool {
         let roles = user.roles.iter();
         let ranges = roles
             .filter_map(|role| self.auth.roles.get(&**role))
@@ -204,10 +211,12 @@ impl<'a> Rights<'a> {
                 Type::Write => &role.write,
                 _ => &role.read,
             });
-        match has_role(user, ROOT) || cover(ranges, KeySpan::new(key, range_end)) {
-            true => Ok(()),
-            false => Err(Rejection::PermissionDenied),
+        if user.roles.len() > SEPARATE_ROLES_MAX
+            && let Some(merged) = self.auth.merged.get(self.caller.user, kind, ranges.clone())
+        {
+            return cover([&*merged].into_iter(), span);
         }
+        cover(ranges, span)
     }
 
     fn lease(&self, kind: Type, id: LeaseId) -> Result<(), ReadError> {

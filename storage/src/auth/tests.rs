@@ -235,3 +235,51 @@ fn the_memory_changes_by_the_announced_growth() {
     }
     assert_eq!(store.view().auth().memory_bytes(), 0);
 }
+
+#[test]
+fn merged_roles_follow_each_change_and_belong_to_one_user_and_kind() {
+    let grant = |store: &mut Store, role: &str, key: &'static str| {
+        let perm = Some(Permission {
+            perm_type: Type::Read as i32,
+            key: key.into(),
+            range_end: Bytes::new(),
+        });
+        let name = role.to_owned();
+        let request = pb::AuthRoleGrantPermissionRequest { name, perm };
+        change(store, Change::RoleGrantPermission(request));
+    };
+    let mut store = Store::memory();
+    enable(&mut store);
+    for name in ["a", "b", "c", "d", "e"] {
+        let request = pb::AuthRoleAddRequest { name: name.into() };
+        change(&mut store, Change::RoleAdd(request));
+        grant(&mut store, name, name);
+    }
+    for (user, roles) in [("ann", "abcd"), ("bob", "bcde")] {
+        add_user(&mut store, user);
+        for role in roles.chars().map(String::from) {
+            let user = user.to_owned();
+            let request = pb::AuthUserGrantRoleRequest { user, role };
+            change(&mut store, Change::UserGrantRole(request));
+        }
+    }
+    let readable = |store: &Store, user| {
+        let view = store.view();
+        let revision = view.auth().revision();
+        let rights = view.rights(AuthInfo { user, revision });
+        let may_read = |key: &char| rights.range(&[*key as u8], b"").is_ok();
+        let keys: String = ('a'..='z').filter(may_read).collect();
+        assert!(rights.put(&put_request("b", "", 0)).is_err());
+        let cached = view.auth().merged.get(user, Type::Read, [].into_iter());
+        assert_ne!(cached, Some(Arc::default()), "the check has used the cache");
+        keys
+    };
+    assert_eq!(readable(&store, "ann"), "abcd");
+    assert_eq!(readable(&store, "bob"), "bcde");
+    grant(&mut store, "a", "z");
+    assert_eq!(readable(&store, "ann"), "abcdz");
+    let (name, role) = ("ann".to_owned(), "b".to_owned());
+    let request = pb::AuthUserRevokeRoleRequest { name, role };
+    change(&mut store, Change::UserRevokeRole(request));
+    assert_eq!(readable(&store, "ann"), "acdz");
+}
