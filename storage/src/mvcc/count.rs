@@ -16,10 +16,12 @@
 //! differ between members, so no hash or digest covers them.
 
 mod changes;
+mod deletions;
 mod gaps;
 mod walk;
 
 pub(crate) use changes::Counts;
+pub(crate) use deletions::SortedDeletion;
 
 use crate::span::KeySpan;
 use crate::{
@@ -28,6 +30,7 @@ use crate::{
     schema::{Family, corrupt, meta, varint},
 };
 use bytes::Bytes;
+use deletions::LargeDeletions;
 use gaps::Gaps;
 use std::sync::Arc;
 use walk::Walk;
@@ -56,6 +59,7 @@ pub(crate) struct CountTable {
     runs: Arc<Vec<Arc<Run>>>,
     total: u64,
     gaps: Gaps,
+    deletions: LargeDeletions,
     /// The blocks know the deletions after this revision. They aren't stored.
     loaded_at: i64,
 }
@@ -134,6 +138,7 @@ impl CountTable {
             runs: Arc::new(runs),
             total,
             gaps: Gaps::default(),
+            deletions: LargeDeletions::default(),
             loaded_at: i64::MAX,
         }
     }
@@ -167,6 +172,11 @@ impl CountTable {
     /// The number of live keys in the store.
     pub(crate) fn total(&self) -> u64 {
         self.total
+    }
+
+    /// Some of the large deletions after `revision`, in order.
+    pub(crate) fn deletions_after(&self, revision: i64) -> &[SortedDeletion] {
+        self.deletions.after(revision)
     }
 
     /// Counts the live keys in a span. The table must describe the same state as `read`.

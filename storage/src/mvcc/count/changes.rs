@@ -3,7 +3,7 @@
 
 use super::{
     BLOCK_KEYS_MAX, BLOCK_KEYS_MIN, BLOCK_KEYS_TARGET, Block, BlockPosition, CountTable,
-    gaps::DELETIONS_PER_SEARCH,
+    SortedDeletion, gaps::DELETIONS_PER_SEARCH,
 };
 use crate::{
     backend::Read,
@@ -78,6 +78,11 @@ impl Counts {
             self.deleted.push(Bytes::copy_from_slice(key));
         }
         Ok(())
+    }
+
+    /// Records that the latest deletions were sorted by key.
+    pub(crate) fn deleted_in_order(&mut self, deletion: SortedDeletion) {
+        self.table.deletions.add(deletion);
     }
 
     /// Looks for gaps if enough keys were deleted. All changes must have been written to `read`.

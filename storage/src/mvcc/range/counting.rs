@@ -7,7 +7,7 @@ use crate::{
     schema::rows::LogChange,
     span::KeySpan,
 };
-use std::ops::ControlFlow;
+use std::{iter::once, ops::ControlFlow};
 
 /// Reading an event with its value costs about as much as passing this many keys.
 const KEYS_PER_EVENT: i64 = 8;
@@ -29,7 +29,7 @@ impl Source<'_> {
                 return Ok(count);
             }
             let now = counts.count(self.read, span)? as i64;
-            if let Some(since) = self.growth_since(span, revision, now)? {
+            if let Some(since) = self.growth_since(counts, span, revision, now)? {
                 return Ok(now - since);
             }
         }
@@ -99,6 +99,7 @@ impl Source<'_> {
     /// that iterating over the keys is cheaper.
     fn growth_since(
         &self,
+        counts: &CountTable,
         span: KeySpan<'_>,
         revision: i64,
         now: i64,
@@ -106,26 +107,41 @@ impl Source<'_> {
         if revision >= self.revision {
             return Ok(Some(0));
         }
-        let mut left = (now / KEYS_PER_EVENT).max(GROWTH_EVENTS_MIN);
+        let (deletions, mut lost) = (counts.deletions_after(revision), 0);
+        for deletion in deletions {
+            lost += deletion.keys_in(self.read, span)?;
+        }
+        let mut left = ((now + lost) / KEYS_PER_EVENT).max(GROWTH_EVENTS_MIN);
         if self.revision - revision > left {
             return Ok(None);
         }
-        let mut growth = 0;
-        let from = Revision::new(revision + 1, 0);
-        history::walk(self.read, from, self.revision, &mut |_, event| {
-            left -= 1;
-            growth += match event.change {
-                LogChange::Put { version: 1, .. } => i64::from(span.contains(event.key)),
-                LogChange::Put { .. } | LogChange::Bump => 0,
-                LogChange::Delete => -i64::from(span.contains(event.key)),
-            };
-            Ok(if left > 0 {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            })
-        })?;
-        Ok((left > 0).then_some(growth))
+        // The other events are before, between and after these deletions.
+        let starts =
+            once(Revision::new(revision + 1, 0)).chain(deletions.iter().map(|it| it.end()));
+        let ends = deletions.iter().map(|it| Some(it.first)).chain([None]);
+        let mut growth = -lost;
+        for (from, until) in starts.zip(ends) {
+            history::walk(self.read, from, self.revision, &mut |at, event| {
+                if Some(at) == until {
+                    return Ok(ControlFlow::Break(()));
+                }
+                left -= 1;
+                growth += match event.change {
+                    LogChange::Put { version: 1, .. } => i64::from(span.contains(event.key)),
+                    LogChange::Put { .. } | LogChange::Bump => 0,
+                    LogChange::Delete => -i64::from(span.contains(event.key)),
+                };
+                Ok(if left > 0 {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                })
+            })?;
+            if left == 0 {
+                return Ok(None);
+            }
+        }
+        Ok(Some(growth))
     }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     ReadBudget,
-    fixture::{Store, delete_op, put_op, range_request, success, text},
+    fixture::{Store, delete_op, put_op, put_request, range_request, success, text},
     mvcc::metered::Metered,
     schema::Family,
 };
@@ -158,4 +158,52 @@ fn a_page_takes_its_count_from_an_earlier_one_unless_the_end_is_closer() {
     };
     let rows = [0, 10, 2900].map(rows_of_page);
     assert!(rows[0] > 2000 && rows[1] < 50 && rows[2] < 1000, "{rows:?}");
+}
+
+#[test]
+fn a_count_before_large_deletions_does_not_read_their_keys() {
+    let mut store = Store::memory();
+    store.grant(7);
+    let put = |number: usize| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(put_request(
+            &key(number),
+            "",
+            if number >= 8000 && number.is_multiple_of(2) {
+                7
+            } else {
+                0
+            },
+        ))),
+    };
+    store.txn(success((0..10_000).map(put).collect())).unwrap();
+    let changes = vec![
+        put_op("k+", ""),
+        delete_op(&key(4000), &key(7000)),
+        delete_op(&key(7500), ""),
+        delete_op(&key(100), &key(4000)),
+    ];
+    store.txn(success(changes)).unwrap();
+    store.put(&key(5000), "");
+    store.revoke(7);
+    let view = store.view();
+    for revision in 2..view.revision() {
+        for (from, until) in [(0, 10_000), (100, 6999), (3999, 8002), (5000, 9001)] {
+            let (from, until) = (key(from), key(until));
+            let read = &Metered::new(view.snapshot());
+            let source = Source {
+                read,
+                ..view.source()
+            };
+            let count = source.count(KeySpan::new(from.as_bytes(), until.as_bytes()), revision);
+            let listed = store.list(&from, &until, revision).len();
+            assert_eq!(
+                count.unwrap(),
+                listed as i64,
+                "{from}..{until} at {revision}"
+            );
+            let reads = [Family::Log, Family::Ver].map(|family| read.reads(family));
+            let rows: u64 = reads.iter().map(|it| it.rows + it.lookups).sum();
+            assert!(rows < 60, "{rows} rows for {from}..{until} at {revision}");
+        }
+    }
 }

@@ -6,9 +6,10 @@
 use super::WriteTxn;
 use crate::{
     error::Fault,
-    ids::LeaseId,
+    ids::{LeaseId, Revision},
     lease,
     mvcc::{
+        count::SortedDeletion,
         current,
         visit::{Values, Version},
     },
@@ -34,7 +35,7 @@ impl WriteTxn<'_> {
         values: Values,
         mut found: impl FnMut(&Bytes, &Version<'_>),
     ) -> Result<i64, Fault> {
-        let (mut from, count_before) = (key.clone(), self.event_count);
+        let (mut from, first_event) = (key.clone(), self.next_revision());
         let mut part_end: Option<Bytes> = None;
         loop {
             let (mut part, mut room) = (Vec::new(), self.room);
@@ -64,13 +65,13 @@ impl WriteTxn<'_> {
                     continue;
                 }
             }
-            return Ok(self.event_count - count_before);
+            return Ok(self.end_deletion(first_event));
         }
     }
 
     /// Deletes the keys of a lease in key order. They must be the entry's only changes to keys.
     pub(crate) fn delete_attached(&mut self, id: LeaseId) -> Result<(), Fault> {
-        let mut from = Bytes::new();
+        let (mut from, first_event) = (Bytes::new(), self.next_revision());
         loop {
             let (mut part, mut room) = (Vec::new(), self.room);
             lease::each_key_from(&self.pending(), id, &from, &mut |key| {
@@ -91,6 +92,7 @@ impl WriteTxn<'_> {
                 self.delete(key, &header)?;
             }
             let Some(last) = last else {
+                self.end_deletion(first_event);
                 return Ok(());
             };
             self.writer.spill_unread()?;
@@ -116,6 +118,13 @@ impl WriteTxn<'_> {
         let bytes = rows_bytes(key) + VALUE_COPIES * value.len();
         self.room = self.room.saturating_sub(bytes);
         Ok(())
+    }
+
+    /// Records that the events from `first` on have deleted keys in order. Returns their number.
+    fn end_deletion(&mut self, first: Revision) -> i64 {
+        let keys = self.event_count - first.sub;
+        (self.writer.counts).deleted_in_order(SortedDeletion { first, keys });
+        keys
     }
 
     fn spill(&mut self) -> Result<(), Fault> {
