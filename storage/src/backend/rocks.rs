@@ -534,7 +534,10 @@ impl Read for RocksSnapshot {
             found(&row);
             return Ok(true);
         }
-        self.get(Family::Log, key, &mut |row| {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        options.fill_cache(self.database.caches.next_miss_keeps_blocks());
+        self.database.get(&options, Family::Log, key, &mut |row| {
             cache.insert(*key, row.into());
             found(row);
         })

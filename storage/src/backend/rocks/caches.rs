@@ -27,6 +27,10 @@ const PREFETCH_THREADS_MAX: usize = 8;
 /// A prefetch ends after this size, or after the cache's size divided by `PREFETCH_DIVISOR`.
 const PREFETCH_BYTES_MAX: usize = 4 << 20;
 const PREFETCH_DIVISOR: u64 = 8;
+/// A row that enters the value cache needn't stay in the block cache too. But RocksDB keeps either all
+/// blocks of a lookup or none, and the index is worth keeping. So one lookup in this many keeps them,
+/// which soon finds the blocks that many rows share.
+const MISSES_PER_KEPT_BLOCKS: usize = 32;
 
 type ValueCache = Cache<[u8; LOG_KEY_BYTES], Arc<[u8]>, RowBytes>;
 
@@ -44,6 +48,7 @@ pub(super) struct Caches {
     /// Limits the memtables of all families together, and charges them to the block cache.
     pub memtables: WriteBufferManager,
     pub values: ValueCache,
+    value_misses: AtomicUsize,
 }
 
 impl Caches {
@@ -59,7 +64,14 @@ impl Caches {
             blocks,
             memtables,
             values: Cache::with_weighter(bytes / TYPICAL_ROW_BYTES, bytes as u64, RowBytes),
+            value_misses: AtomicUsize::new(0),
         }
+    }
+
+    /// Whether the lookup of a row that the value cache lacks should fill the block cache.
+    pub(super) fn next_miss_keeps_blocks(&self) -> bool {
+        let earlier = self.value_misses.fetch_add(1, Ordering::Relaxed);
+        earlier.is_multiple_of(MISSES_PER_KEPT_BLOCKS)
     }
 
     /// Drops the rows of the history that a batch has deleted.
@@ -112,7 +124,8 @@ impl Prefetch for RocksSnapshot {
 
 #[cfg(test)]
 mod tests {
-    use crate::fixture::Store;
+    use super::MISSES_PER_KEPT_BLOCKS;
+    use crate::{Revision, fixture::Store, schema::rows::log_key};
 
     /// Writes and reads 100 keys with values of this size.
     fn replace_keys(store: &mut Store, round: u32, value_bytes: usize) {
@@ -144,10 +157,41 @@ mod tests {
         assert!(last.block_bytes < 1 << 20, "{last:?}");
     }
 
+    /// Writes and reads 2 MB of values, which stay in the tables of the history.
+    fn read_store() -> Store {
+        let mut store = Store::rocks();
+        for key in 0..2000 {
+            store.put(&format!("{key:04}"), &"v".repeat(1000));
+        }
+        store.machine.flusher().flush().unwrap();
+        assert_eq!(store.list("\0", "\0", 0).len(), 2000);
+        store
+    }
+
+    #[test]
+    fn a_value_is_cached_once() {
+        let used = read_store().machine.read_handle().cache_use();
+        assert!(used.value_bytes > 2_000_000, "{used:?}");
+        assert!(used.block_bytes < 1_000_000, "{used:?}");
+    }
+
+    #[test]
+    fn lookups_of_values_bring_an_evicted_index_back() {
+        let store = read_store();
+        let (reads, view) = (store.machine.read_handle(), store.view());
+        reads.resize_caches(0, 0);
+        reads.resize_caches(64 << 20, 0);
+        let before = reads.cache_use().block_bytes;
+        for _ in 0..MISSES_PER_KEPT_BLOCKS {
+            let key = log_key(Revision { main: 2, sub: 0 });
+            assert!(view.snapshot().get_referenced(&key, &mut |_| ()).unwrap());
+        }
+        assert!(reads.cache_use().block_bytes > before);
+    }
+
     #[test]
     fn a_smaller_size_evicts_at_once() {
-        let mut store = Store::rocks();
-        replace_keys(&mut store, 0, 1000);
+        let store = read_store();
         let reads = store.machine.read_handle();
         let before = reads.cache_use();
         reads.resize_caches(0, 0);
