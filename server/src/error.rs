@@ -127,6 +127,8 @@ errors! {
     ResponseTooLarge = ResourceExhausted, "etcdserver: the response is too large for the member's memory: request fewer keys, or raise --sternpost-memory-limit";
     TooManyLongKeys = ResourceExhausted, "etcdserver: the member's memory can't hold more long keys: compact and defragment, after deleting some if needed, or raise --sternpost-memory-limit";
     TooManyUsersAndRoles = ResourceExhausted, "etcdserver: the member's memory can't hold more or larger users and roles: delete some, revoke permissions, or raise --sternpost-memory-limit";
+    TooManyLeases = ResourceExhausted, "etcdserver: the member's memory can't hold more leases: revoke some, let them expire, or raise --sternpost-memory-limit";
+    TooManyConnections = Unavailable, "etcdserver: the member's memory can't hold more connections: use another member, close some, or raise --sternpost-memory-limit";
     NotWhileMixed = FailedPrecondition, "etcdserver: etcd members would apply this request differently, so it is refused until mixed mode has ended";
     PromoteAtLeader = FailedPrecondition, "etcdserver: the leader runs etcd, which accepts a forwarded promotion only with a token: send the request to the leader, or log in with a password";
     LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, a member that the quorum would depend on must be added as a learner";
@@ -384,6 +386,8 @@ mod tests {
             ApiError::ResponseTooLarge,
             ApiError::TooManyLongKeys,
             ApiError::TooManyUsersAndRoles,
+            ApiError::TooManyLeases,
+            ApiError::TooManyConnections,
             ApiError::NotWhileMixed,
             ApiError::PromoteAtLeader,
             ApiError::LearnerFirst,

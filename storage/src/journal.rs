@@ -16,10 +16,10 @@ use sternpost_proto::{
     sternpostpb::LimitRules,
 };
 
-/// The oldest entries are dropped at this number of entries, which take 16 MiB.
-const ENTRIES_MAX: usize = 2 << 20;
-/// The oldest entries are also dropped when their changes have this size.
-const CHANGE_BYTES_MAX: usize = 32 << 20;
+/// The most memory that a journal takes, however high its limit is. A third is for the entries, and the
+/// rest for their changes. The oldest entries are dropped when either part is full.
+const BYTES_MAX: usize = 48 << 20;
+const STATE_BYTES: usize = size_of::<(u32, u32)>();
 /// The maximum number of compactions whose rows are held back.
 const VIEWS_MAX: usize = 256;
 /// A slice ends once its changes have this size.
@@ -59,6 +59,8 @@ pub struct Journal(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
+    /// See [`Journal::limit`].
+    limit_bytes: Option<usize>,
     /// The state before the first entry.
     base: Option<StatePoint>,
     /// The lower half of the revision, and the digest, after each entry.
@@ -80,7 +82,9 @@ impl Journal {
 
     /// Drops all entries, and continues after `base`.
     pub(crate) fn restart(&self, base: Option<StatePoint>, auth: &Arc<AuthStore>) {
-        *self.lock() = Entries {
+        let mut entries = self.lock();
+        *entries = Entries {
+            limit_bytes: entries.limit_bytes,
             base,
             auth: auth.clone(),
             ..Entries::default()
@@ -106,7 +110,7 @@ impl Journal {
                 &cluster.auth,
             );
         };
-        if count >= ENTRIES_MAX || entries.change_bytes >= CHANGE_BYTES_MAX {
+        if entries.is_filled_to(1) {
             entries.trim(base.index + count.div_ceil(16) as u64);
         }
         entries.states.push_back((revision as u32, digest));
@@ -175,9 +179,18 @@ impl Journal {
     /// approach a limit.
     pub fn is_urgent(&self) -> bool {
         let entries = self.lock();
-        !entries.views.is_empty()
-            || entries.states.len() >= ENTRIES_MAX / 8
-            || entries.change_bytes >= CHANGE_BYTES_MAX / 8
+        !entries.views.is_empty() || entries.is_filled_to(8)
+    }
+
+    /// Limits the memory. The next entries displace those that no longer fit.
+    pub fn limit(&self, bytes: usize) {
+        self.lock().limit_bytes = Some(bytes.min(BYTES_MAX));
+    }
+
+    /// The memory that the entries take.
+    pub fn memory_bytes(&self) -> usize {
+        let entries = self.lock();
+        entries.states.capacity() * STATE_BYTES + entries.change_bytes
     }
 
     /// The views that hold back compacted rows, oldest first.
@@ -192,6 +205,14 @@ impl Journal {
 }
 
 impl Entries {
+    /// Whether the entries or their changes have reached one part in `parts` of their maximum.
+    fn is_filled_to(&self, parts: usize) -> bool {
+        let third = self.limit_bytes.unwrap_or(BYTES_MAX) / 3;
+        // The queue's capacity is a power of two.
+        let states_max = 1 << (third / STATE_BYTES).ilog2();
+        self.states.len() >= states_max / parts || self.change_bytes >= 2 * third / parts
+    }
+
     fn point(&self, index: u64) -> Option<StatePoint> {
         let base = self.base?;
         let Some(offset) = index.checked_sub(base.index)?.checked_sub(1) else {
@@ -313,7 +334,15 @@ mod tests {
     }
 
     fn journal(indexes: impl Iterator<Item = u64>, changes: &[StateChange]) -> Journal {
-        let (journal, cluster) = (Journal::default(), ClusterState::default());
+        fill(Journal::default(), indexes, changes)
+    }
+
+    fn fill(
+        journal: Journal,
+        indexes: impl Iterator<Item = u64>,
+        changes: &[StateChange],
+    ) -> Journal {
+        let cluster = ClusterState::default();
         for index in indexes {
             let applied = Applied {
                 mark: LogMark { term: 1, index },
@@ -383,11 +412,23 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_while_nothing_is_archived() {
+        const ENTRIES_MAX: usize = 2 << 20;
+        const CHANGE_BYTES_MAX: usize = 32 << 20;
         let plain = journal(0..ENTRIES_MAX as u64 + 9, &[]);
         assert!(plain.is_urgent() && plain.lock().states.capacity() <= ENTRIES_MAX);
         let leases = journal(0..300_000, &[StateChange::LeaseRevoked(LeaseId(1))]);
         assert!(leases.lock().change_bytes < CHANGE_BYTES_MAX + 1000);
         let slice = leases.slice(leases.base().unwrap(), 300_000).unwrap();
         assert!(slice.points.len() == slice.changes.len() && slice.points.len() < 20_000);
+    }
+
+    #[test]
+    fn a_lower_limit_holds_and_survives_a_restart() {
+        for changes in [&[][..], &[StateChange::LeaseRevoked(LeaseId(1))]] {
+            let journal = Journal::default();
+            journal.limit(100_000);
+            let bytes = fill(journal, 0..50_000, changes).memory_bytes();
+            assert!((20_000..100_000).contains(&bytes), "{bytes}");
+        }
     }
 }

@@ -3,14 +3,17 @@
 //! countdown.
 
 use crate::{
-    backend::{Read, get_owned, prefix_end},
+    backend::{Read, Scan, get_owned, prefix_end},
     error::Fault,
     ids::LeaseId,
     schema::{Family, corrupt, meta},
 };
 use bytes::Bytes;
 use prost::Message as _;
-use std::ops::ControlFlow;
+use std::{
+    ops::ControlFlow,
+    sync::{Arc, OnceLock},
+};
 use sternpost_proto::internal::LeaseRecord;
 
 /// A lease, in the form in which every member stores it.
@@ -26,6 +29,37 @@ pub struct LeaseInfo {
     pub granted_index: u64,
 }
 
+/// The number of leases. No row stores it, so the first caller that needs it counts them.
+#[derive(Clone, Default)]
+pub(crate) struct LeaseCount {
+    /// The number when the store was opened, which all its views share.
+    at_open: Arc<OnceLock<i64>>,
+    /// The grants since then, minus the revocations.
+    pub growth: i64,
+}
+
+impl LeaseCount {
+    /// The number, if the leases have been counted.
+    pub(crate) fn known(&self) -> Option<u64> {
+        let at_open = self.at_open.get()?;
+        Some((at_open + self.growth).cast_unsigned())
+    }
+
+    /// The number of leases in `read`, which must be the state of this value.
+    pub(crate) fn count(&self, read: &dyn Read) -> Result<u64, Fault> {
+        if let Some(count) = self.known() {
+            return Ok(count);
+        }
+        let (mut scan, mut count) = (scan(read)?, 0);
+        while scan.item().is_some() {
+            count += 1;
+            scan.advance()?;
+        }
+        self.at_open.get_or_init(|| count - self.growth);
+        Ok(count.cast_unsigned())
+    }
+}
+
 /// Returns a lease, if it exists.
 pub(crate) fn get(read: &dyn Read, id: LeaseId) -> Result<Option<LeaseInfo>, Fault> {
     let key = meta::lease(id);
@@ -37,14 +71,18 @@ pub(crate) fn get(read: &dyn Read, id: LeaseId) -> Result<Option<LeaseInfo>, Fau
 
 /// All leases, sorted by ID.
 pub(crate) fn all(read: &dyn Read) -> Result<Vec<LeaseInfo>, Fault> {
-    let prefix = [meta::LEASE];
-    let mut scan = read.scan(Family::Meta, &prefix, prefix_end(&prefix).as_deref())?;
+    let mut scan = scan(read)?;
     let mut all = Vec::new();
     while let Some((key, row)) = scan.item() {
         all.push(decode_lease(key, row)?);
         scan.advance()?;
     }
     Ok(all)
+}
+
+fn scan(read: &dyn Read) -> Result<Box<dyn Scan + '_>, Fault> {
+    let prefix = [meta::LEASE];
+    read.scan(Family::Meta, &prefix, prefix_end(&prefix).as_deref())
 }
 
 /// The keys attached to a lease, sorted.
@@ -94,4 +132,24 @@ fn decode_lease(key: &[u8], row: &[u8]) -> Result<LeaseInfo, Fault> {
         remaining_secs: record.remaining_secs,
         granted_index: record.granted_index,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fixture::Store;
+
+    #[test]
+    fn leases_are_counted_once_and_then_followed() {
+        let mut store = Store::rocks();
+        (1..=5).for_each(|id| store.grant(id));
+        store.machine.flusher().flush().unwrap();
+        let mut store = store.crash();
+        store.grant(6);
+        let older = store.view();
+        store.revoke(1);
+        store.revoke(6);
+        assert_eq!(store.view().known_lease_count(), None);
+        assert_eq!(older.lease_count().unwrap(), 6);
+        assert_eq!(store.view().known_lease_count(), Some(4));
+    }
 }

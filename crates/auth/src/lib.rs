@@ -53,6 +53,22 @@ impl Tokens {
         }
     }
 
+    /// Limits the memory of the known tokens. New tokens displace those that no longer fit.
+    pub fn limit(&self, bytes: usize) {
+        match self {
+            Self::Simple(tokens) => tokens.limit(bytes),
+            Self::Jwt(jwt) => jwt.limit(bytes),
+        }
+    }
+
+    /// The memory that the known tokens take.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Simple(tokens) => tokens.memory_bytes(),
+            Self::Jwt(jwt) => jwt.memory_bytes(),
+        }
+    }
+
     /// Records a login that was applied from log entry `index`.
     pub fn record_login(&self, index: u64, login: &internal::Login) {
         if let Self::Simple(tokens) = self {

@@ -11,7 +11,10 @@ use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 use sternpost_proto::internal::Login;
@@ -23,15 +26,17 @@ const LETTERS_COUNT: usize = 16;
 /// The lifetime of an unused token if `--auth-token-ttl` is 0, as in etcd.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 /// The maximum number of tokens. One user may have them all, because a fleet of clients often shares
-/// a user. A full table takes 15 to 25 MiB.
+/// a user.
 const TOKENS_MAX: usize = 110_000;
-/// How many tokens are evicted at once when [`TOKENS_MAX`] is reached, because choosing them takes a
-/// pass over the table.
-const EVICTION_BATCH: usize = 4096;
+/// The memory of a token, just after the table has grown.
+const TOKEN_BYTES: usize = 240;
+/// One token in this many is evicted from a full table, because choosing them takes a pass over it.
+const TOKENS_PER_EVICTED: usize = 32;
 
 /// The simple tokens that this member has recorded.
 pub struct SimpleTokens {
     ttl: Duration,
+    tokens_max: AtomicUsize,
     known: Mutex<TokenTable>,
 }
 
@@ -96,8 +101,22 @@ impl SimpleTokens {
     pub fn new(ttl: Duration) -> Self {
         Self {
             ttl: if ttl.is_zero() { TTL_DEFAULT } else { ttl },
+            tokens_max: TOKENS_MAX.into(),
             known: Mutex::default(),
         }
+    }
+
+    /// See [`crate::Tokens::limit`].
+    pub(crate) fn limit(&self, bytes: usize) {
+        let tokens_max = TOKENS_MAX.min(bytes / TOKEN_BYTES);
+        self.tokens_max.store(tokens_max, Relaxed);
+    }
+
+    /// See [`crate::Tokens::memory_bytes`].
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let mut known = self.known.lock();
+        known.sweep(Instant::now(), self.ttl);
+        known.tokens.len() * TOKEN_BYTES
     }
 
     /// Records a login that was applied at log index `index`.
@@ -110,8 +129,9 @@ impl SimpleTokens {
         let index = index.saturating_sub(is_etcds.into());
         let mut known = self.known.lock();
         known.sweep(now, self.ttl);
-        if known.tokens.len() >= TOKENS_MAX {
-            known.evict();
+        let tokens_max = self.tokens_max.load(Relaxed);
+        if let Some(excess) = known.tokens.len().checked_sub(tokens_max) {
+            known.evict(excess + tokens_max / TOKENS_PER_EVICTED);
         }
         let user: Arc<str> = match known.by_user.get_key_value(login.user.as_str()) {
             Some((user, _)) => user.clone(),
@@ -186,11 +206,12 @@ impl TokenTable {
             .map(|(index, _)| *index)
             .collect();
         expired.into_iter().for_each(|index| self.forget(index));
+        self.tokens.shrink_to(2 * self.tokens.len());
     }
 
     /// Evicts the least recently used tokens of the users that have the most. So a user's logins never
     /// invalidate a token of a user that has fewer.
-    fn evict(&mut self) {
+    fn evict(&mut self, count: usize) {
         let mut ranked = Vec::with_capacity(self.tokens.len());
         for own in self.by_user.values() {
             let mut own: Vec<_> = own
@@ -201,7 +222,7 @@ impl TokenTable {
             let newest_first = own.into_iter().rev().enumerate();
             ranked.extend(newest_first.map(|(rank, (_, index))| (Reverse(rank), index)));
         }
-        let (evicted, ..) = ranked.select_nth_unstable(EVICTION_BATCH);
+        let (evicted, ..) = ranked.select_nth_unstable(count);
         evicted.iter().for_each(|(_, index)| self.forget(*index));
     }
 

@@ -16,8 +16,10 @@ pub const PART_BYTES: usize = 8 << 20;
 const PARTS_MAX: u64 = 9_900;
 /// The number of parts uploaded concurrently.
 const CONCURRENT_PARTS: usize = 2;
-/// zstd's default level. It needs about 4 MiB of memory.
+/// zstd's default level.
 const LEVEL: i32 = 3;
+/// The memory of the compressor at that level, and of the piece that it works on.
+const COMPRESSOR_BYTES: usize = 6 << 20;
 
 type Compressor = zstd::Encoder<'static, Vec<u8>>;
 
@@ -56,6 +58,11 @@ impl Upload {
             bytes: 0,
             digest: Context::new(&digest::SHA256),
         }
+    }
+
+    /// The most memory that the upload of about `bytes` bytes takes.
+    pub fn memory_bytes(bytes: u64) -> usize {
+        COMPRESSOR_BYTES + (CONCURRENT_PARTS * part_bytes(bytes)).min(bytes as usize)
     }
 
     /// Appends data to the upload. Returns by how many bytes the file has grown.

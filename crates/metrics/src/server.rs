@@ -68,7 +68,7 @@ families! {
         build: gauges("sternpost_build_info", &["version"]);
         /// 1 if this member can't write, because a disk is full or doesn't respond.
         is_stuck: gauge("sternpost_member_stuck");
-        /// The memory that each cache, the memtables, the queue of events and the pool hold.
+        /// The memory that each cache, the memtables, the queue of events, the pool and each kind of lasting state hold.
         memory: gauges("sternpost_memory_bytes", &["part"]);
         /// The memory limit that the caches and the pool are sized for.
         memory_limit: gauge("sternpost_memory_limit_bytes");

@@ -8,13 +8,18 @@ use crate::{
     services::Services,
     write::{demand::Demand, propose::Outcome, quota},
 };
+use prost::Message as _;
 use serde_json::json;
 use std::sync::Arc;
+use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::{
     etcdserverpb::{self as pb, AlarmType},
     internal::{LeaseGrant, LeaseRevoke, command::Verb},
 };
 use tonic::Status;
+
+/// The memory for each lease while all of them are read, sorted and encoded.
+const LISTED_LEASE_BYTES: usize = 112;
 
 #[tonic::async_trait]
 impl Lease for Services {
@@ -124,6 +129,7 @@ async fn grant_lease(
     let ttl_secs = services.leases.granted_ttl_secs(request.ttl);
     actor.audit_result(|| json!({ "lease": id }));
     let grant = Verb::LeaseGrant(LeaseGrant { id, ttl_secs });
+    let _memory = services.writes.admit_lease().await?;
     let outcome = write(services, actor, grant, quota::LEASE_COST_BYTES).await?;
     let header = Some(services.member.header(outcome.revision));
     Ok(pb::LeaseGrantResponse {
@@ -175,11 +181,20 @@ async fn leases(
     services: Arc<Services>,
     actor: Actor,
     _: pb::LeaseLeasesRequest,
-) -> Result<pb::LeaseLeasesResponse, Status> {
+) -> Result<rpc::Reply<pb::LeaseLeasesResponse>, Status> {
+    let (account, count) = (actor.account(), services.reader.lease_count().await?);
+    // An operator needs the list to revoke leases, so it is never too large.
+    let bytes = (count as usize * LISTED_LEASE_BYTES).min(account.response_max());
+    let memory = (account.reserve(bytes, AdmissionEvent::MemoryAwaited)).await?;
     let ids = services.leases.list(&actor).await?;
-    let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    Ok(pb::LeaseLeasesResponse {
+    let answer = pb::LeaseLeasesResponse {
         header: Some(services.member.current_header()),
-        leases,
-    })
+        leases: ids.into_iter().map(|id| pb::LeaseStatus { id }).collect(),
+    };
+    if !account.needs_reservation(answer.encoded_len()) {
+        return Ok(answer.into());
+    }
+    let mut buffers = rpc::encode_in_buffers(&answer);
+    memory.attach(&mut buffers);
+    Ok(rpc::Reply::Encoded(buffers))
 }

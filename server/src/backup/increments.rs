@@ -2,7 +2,10 @@
 //! to keys.
 
 use super::session::BackupSession;
-use crate::read::{Reader, throttle::Throttle};
+use crate::{
+    memory::{Use, holding},
+    read::{Reader, throttle::Throttle},
+};
 use bytes::BytesMut;
 use chrono::Utc;
 use std::{ops::ControlFlow, sync::Arc};
@@ -131,6 +134,7 @@ pub fn next(
 
 /// Reads the rows from revision `first` up to at most revision `last`, and never splits a revision.
 /// Returns the rows and the last revision that was read; `None` if `first` doesn't fit into memory.
+/// The rows count in the memory pool until they are dropped.
 fn rows(
     reader: &Reader,
     view: &Arc<ReadView>,
@@ -138,6 +142,7 @@ fn rows(
     last: i64,
 ) -> Result<Option<(Vec<ArchivedRow>, i64)>, Fault> {
     let memory_max = reader.member.memory_shares().transaction as usize;
+    let mut memory = reader.member.memory.account().charge(Use::Reserved, 0);
     let mut history = view.history_rows_from(first);
     let mut throttle = Throttle::new(reader);
     // All rows share one buffer. While the buffer is being filled, only the lengths of the rows are
@@ -166,9 +171,10 @@ fn rows(
                 false => ControlFlow::Break(()),
             }
         })?;
-        if data.len() + lengths.len() * ROW_BYTES > memory_max {
+        memory.set(data.len() + lengths.len() * ROW_BYTES);
+        if memory.bytes() > memory_max {
             // The earlier revisions get an increment of their own.
-            drop((data, lengths));
+            drop((data, lengths, memory));
             return match previous >= first {
                 true => rows(reader, view, first, previous),
                 false => Ok(None),
@@ -182,7 +188,7 @@ fn rows(
     if newest < last && data.len() < BYTES_MAX {
         return Err(Fault::Backend(format!("the history lacks revision {last}")));
     }
-    let mut data = data.freeze();
+    let mut data = holding(data.freeze(), memory);
     let rows = lengths.into_iter().map(|(key, value)| ArchivedRow {
         key: data.split_to(key),
         value: data.split_to(value),

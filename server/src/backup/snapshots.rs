@@ -255,6 +255,9 @@ async fn upload(
     name: Name,
 ) -> anyhow::Result<Uploaded> {
     let export = measure(session, view).await?;
+    // A backup never waits for memory, or clients could prevent it.
+    let account = session.context.reader.member.memory.account();
+    let _buffers = account.response(Upload::memory_bytes(export.bytes()));
     let mut upload = repository
         .upload(&session.cluster, name, export.bytes())
         .await?;

@@ -131,10 +131,12 @@ impl Member {
         MemoryShares::of(self.memory_limit.load(Relaxed))
     }
 
-    /// Sizes the caches and the pool for another memory limit.
-    pub fn resize_memory(&self, shares: MemoryShares) {
+    /// Gives each consumer its share of a memory limit. The lasting state takes `lasting_bytes` now.
+    pub fn resize_memory(&self, shares: MemoryShares, lasting_bytes: u64) {
         self.memory_limit.store(shares.limit, Relaxed);
-        self.memory.resize(shares.pool);
+        self.memory.resize(shares.pool_beside(lasting_bytes));
+        self.tokens.limit(shares.tokens as usize);
+        (self.node.reads().journal()).limit(shares.backlog as usize);
         (self.node).resize_caches(shares.cache as usize, shares.values as usize);
     }
 

@@ -3,7 +3,10 @@
 //! A connection's allowance is proportional to the free memory. So a single connection can use nearly
 //! the whole pool, and the heaviest ones reach their allowance while there is room for the others.
 
-use super::{CALL_BYTES, MemoryPool, POOL_USES, SMALL_MESSAGE_BYTES, USES, Use, responses::Turns};
+use super::{
+    CALL_BYTES, Ceiling, MemoryPool, POOL_USES, SMALL_MESSAGE_BYTES, USES, Use,
+    places::CONNECTION_BYTES, responses::Turns,
+};
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::{
@@ -17,8 +20,11 @@ use std::{
 use tokio::sync::Notify;
 
 /// A connection reports to the pool only when its memory has changed by this much, or is all
-/// released. Otherwise all threads would contend for the pool's counters on every call.
+/// released. Otherwise all threads would contend for the pool's counters on every call. The threshold
+/// is lower if there are very many connections.
 const REPORT_THRESHOLD_BYTES: usize = 16 << 10;
+/// The memory of a connection with a stream and a short call.
+const LEAST_BYTES: usize = CONNECTION_BYTES + 3 * CALL_BYTES;
 /// A connection's requests may hold this many times the free memory.
 const REQUESTS_PER_FREE: usize = 8;
 /// While memory is short, its queued writes may hold one part in this many of the free memory.
@@ -27,6 +33,8 @@ const FREE_PER_QUEUED: usize = 32;
 pub(super) struct Account {
     pub(super) pool: Arc<MemoryPool>,
     pub(super) turns: Turns,
+    /// The connection's number among those without a place, or else 0.
+    pub(super) overflow: AtomicU64,
     bytes: [AtomicIsize; USES],
     reported: [AtomicIsize; POOL_USES],
     moved: AtomicU64,
@@ -35,14 +43,15 @@ pub(super) struct Account {
 }
 
 impl Account {
-    fn add(&self, to: Use, change: isize) {
+    pub(super) fn add(&self, to: Use, change: isize) {
         if to == Use::Standing {
             self.add(Use::Request, change);
         }
         let now = self.bytes[to as usize].fetch_add(change, Relaxed) + change;
         if let Some(reported) = self.reported.get(to as usize) {
             let unreported = now.abs_diff(reported.load(Relaxed));
-            if unreported >= REPORT_THRESHOLD_BYTES || now == 0 && unreported > 0 {
+            let threshold = REPORT_THRESHOLD_BYTES.min(self.pool.places.share_bytes());
+            if unreported > 0 && (now == 0 || unreported >= threshold) {
                 self.pool.add(to, now - reported.swap(now, Relaxed));
                 // Another thread may have reported a newer number just before.
                 self.add(to, 0);
@@ -59,12 +68,27 @@ impl MemoryPool {
         ConnectionMemory(Some(Arc::new(Account {
             pool: self.clone(),
             turns: Turns::new(),
+            overflow: AtomicU64::new(0),
             bytes: Default::default(),
             reported: Default::default(),
             moved: AtomicU64::new(0),
             reader: AtomicWaker::new(),
             stalls_ended: Notify::new(),
         })))
+    }
+
+    /// The memory that is left for requests or for streams.
+    fn free_for(&self, used_for: Use, ceiling: Ceiling) -> usize {
+        // Responses alone must get no request refused. They can even count as more than the pool,
+        // because each counts the values that it shares with others.
+        let responses = self.bytes(Use::Reserved) + self.bytes(Use::Unsent) / 8 * 7;
+        // They were admitted beside the streams, which therefore leave the last eighth alone.
+        let beside = match used_for {
+            Use::Standing => 0,
+            _ => self.bytes(Use::Standing),
+        };
+        let responses = responses.min((self.size() / 8 * 7).saturating_sub(beside));
+        (self.ceiling(ceiling)).saturating_sub(self.bytes(Use::Request) + responses)
     }
 }
 
@@ -119,35 +143,48 @@ impl ConnectionMemory {
 
     /// Whether the connection's requests would exceed its allowance with this many more bytes.
     pub fn refuses(&self, bytes: usize) -> bool {
-        self.exceeds(Use::Request, bytes, MemoryPool::size)
+        self.exceeds(Use::Request, bytes, [Ceiling::Pool, Ceiling::Calls])
     }
 
     /// Like [`Self::refuses`], for a call or watch whose bytes are already counted.
     pub fn refuses_more(&self, used_for: Use) -> bool {
-        self.exceeds(used_for, 0, MemoryPool::size)
+        match used_for {
+            Use::Standing => self.exceeds(used_for, 0, [Ceiling::Pool, Ceiling::Streams]),
+            _ => self.refuses(0),
+        }
     }
 
-    /// Like [`Self::refuses_more`], for a small call that has a reserve beyond the pool.
+    /// Like [`Self::refuses_more`], for a small call that may use more of the reserve.
     pub fn refuses_vital(&self, used_for: Use) -> bool {
-        self.exceeds(used_for, 0, |pool| pool.size() + pool.margin())
+        let ceiling = match used_for {
+            Use::Standing => Ceiling::VitalStreams,
+            _ => Ceiling::VitalCalls,
+        };
+        self.exceeds(used_for, 0, [ceiling; 2])
     }
 
-    fn exceeds(&self, used_for: Use, bytes: usize, size: fn(&MemoryPool) -> usize) -> bool {
-        let held = self.bytes(Use::Request) + bytes;
-        // Responses alone must get no request refused. They can even count as more than the
-        // pool, because each counts the values that it shares with others.
-        let free = |it: &MemoryPool| {
-            let responses = it.bytes(Use::Reserved) + it.bytes(Use::Unsent) / 8 * 7;
-            // They were admitted beside the streams, which therefore leave the last eighth alone.
-            let beside = match used_for {
-                Use::Standing => 0,
-                _ => it.bytes(Use::Standing),
-            };
-            let responses = responses.min((it.size() / 8 * 7).saturating_sub(beside));
-            size(it).saturating_sub(it.bytes(Use::Request) + responses + bytes)
+    /// Whether this many counted bytes of requests that no handler has read are too many. Their refusal
+    /// ends a stream, so the connection's other memory doesn't count against them.
+    pub fn refuses_unread(&self, bytes: usize) -> bool {
+        self.0.as_deref().is_some_and(|Account { pool, .. }| {
+            let allowance = REQUESTS_PER_FREE * pool.free_for(Use::Request, Ceiling::Calls);
+            bytes > allowance.max(pool.places.share_bytes())
+        })
+    }
+
+    fn exceeds(&self, used_for: Use, bytes: usize, [heavy, light]: [Ceiling; 2]) -> bool {
+        let Some(Account { pool, .. }) = self.0.as_deref() else {
+            return false;
         };
-        held > SMALL_MESSAGE_BYTES
-            && (self.0.as_ref()).is_some_and(|it| held > REQUESTS_PER_FREE * free(&it.pool))
+        let held = self.bytes(Use::Request) + bytes;
+        if held <= SMALL_MESSAGE_BYTES.min(LEAST_BYTES + pool.places.share_bytes()) {
+            // Other clients' responses must not keep a calm client out.
+            pool.bytes(Use::Request) + bytes >= pool.ceiling(light)
+        } else if held <= SMALL_MESSAGE_BYTES {
+            pool.free_for(Use::Request, light) <= bytes
+        } else {
+            held > REQUESTS_PER_FREE * pool.free_for(used_for, heavy).saturating_sub(bytes)
+        }
     }
 
     /// Ready if the socket may be read. Only queued writes are a reason to pause, because they end
@@ -178,6 +215,11 @@ impl ConnectionMemory {
         (self.0.iter()).for_each(|it| it.stalls_ended.notify_waiters());
     }
 }
+
+/// The error of a request body after [`ConnectionMemory::refuses_unread`].
+#[derive(Debug, thiserror::Error)]
+#[error("the member's memory can't hold more unread requests")]
+pub struct UnreadRefused;
 
 /// Memory of a connection, released when dropped.
 pub struct MemoryReservation {

@@ -6,23 +6,31 @@
 //!    that has arrived already holds its memory, so it can only be refused.
 //! 3. A stream that holds memory without progress is ended while memory is short
 //!    (`transport/watchdog.rs`).
+//! 4. Beyond the pool lies a small reserve, which light connections, keep-alives and operators' calls
+//!    use up in that order (`Ceiling`). Nothing passes beyond the reserve.
+//!
+//! The pool shrinks while leases, users and other lasting state grow (`serve/memory_limit.rs`). If
+//! connections and their streams then exceed it, the watchdog closes the heaviest connections.
 
 mod connection;
 mod permits;
+mod places;
 mod responses;
 
-pub use connection::{ConnectionMemory, MemoryReservation, holding};
+pub use connection::{ConnectionMemory, MemoryReservation, UnreadRefused, holding};
 pub use responses::{ResponseMemory, SHORT_RESPONSE_BYTES};
 
 use permits::Permits;
+use places::Places;
 use responses::ResponseLine;
 use std::sync::{
     Arc,
     atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed},
 };
+use sternpost_config::MemoryShares;
 use tokio::sync::Notify;
 
-/// Every connection may hold this much in requests, however full the pool is.
+/// A connection that holds at most this much in requests is light, and may use the reserve.
 pub const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// Approximate memory of a call without its messages.
 pub const CALL_BYTES: usize = 4 << 10;
@@ -41,7 +49,7 @@ pub enum Use {
     Reserved,
     /// Responses that wait for the client.
     Unsent,
-    /// Streams and their watches, which stay for long. They also count as requests.
+    /// Connections, streams and watches, which stay for long. They also count as requests.
     Standing,
     /// Other bytes that only the client can release: shared events, and incomplete requests.
     Pinned,
@@ -54,6 +62,24 @@ pub enum Use {
 const POOL_USES: usize = Use::Pinned as usize;
 const USES: usize = Use::Stalled as usize + 1;
 
+/// How many eighths of the reserve may be in use. The other two are for the connections without a
+/// place, which the pool doesn't count.
+#[derive(Clone, Copy)]
+enum Ceiling {
+    /// For heavy connections.
+    Pool = 0,
+    /// For new connections, and the streams and watches of light ones.
+    Streams = 2,
+    /// For streams of keep-alives.
+    VitalStreams = 3,
+    /// Beyond this, connections and streams would keep short calls out, so some are closed.
+    Standing = 4,
+    /// For the calls of light connections.
+    Calls = 5,
+    /// For health checks and operators' calls.
+    VitalCalls = 6,
+}
+
 /// The memory that all connections share.
 pub struct MemoryPool {
     /// One for each watch hub that may deliver new events with previous values, or very many of them.
@@ -64,6 +90,7 @@ pub struct MemoryPool {
     /// By [`Use`]. Concurrent reports of a connection can make a counter negative for a moment.
     used: [AtomicIsize; POOL_USES],
     line: ResponseLine,
+    places: Places,
     shortage: Notify,
 }
 
@@ -76,6 +103,7 @@ impl MemoryPool {
             size: AtomicUsize::new(0),
             used: Default::default(),
             line: ResponseLine::new(),
+            places: Places::default(),
             shortage: Notify::new(),
         };
         pool.resize(bytes);
@@ -127,6 +155,24 @@ impl MemoryPool {
     /// An amount that is too small to be the cause of a shortage.
     pub fn margin(&self) -> usize {
         self.size() / 16
+    }
+
+    /// How much connections and their streams must release, because the pool has shrunk below them.
+    pub fn excess(&self) -> usize {
+        let standing = self.bytes(Use::Standing);
+        if standing > self.ceiling(Ceiling::Standing) {
+            standing.saturating_sub(self.size())
+        } else {
+            0
+        }
+    }
+
+    fn reserve_bytes(&self) -> usize {
+        MemoryShares::reserve_of(self.size() as u64) as usize
+    }
+
+    fn ceiling(&self, ceiling: Ceiling) -> usize {
+        self.size() + self.reserve_bytes() / 8 * ceiling as usize
     }
 
     fn has_room(&self, bytes: usize) -> bool {

@@ -7,6 +7,7 @@ use futures_util::{FutureExt as _, poll};
 use std::{future::poll_fn, pin::pin, time::Duration};
 use sternpost_metrics::AdmissionEvent;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 const MIB: usize = 1 << 20;
 
@@ -86,10 +87,83 @@ fn watches_and_their_unsent_events_leave_room_for_requests_but_not_for_more_watc
 #[test]
 fn only_small_requests_of_light_connections_pass_beyond_the_pool() {
     let pool = pool();
-    let heavy = pool.account().charge(Use::Request, 200 * MIB);
+    let heavy = pool.account().charge(Use::Request, 130 * MIB);
     assert!(heavy.account.refuses_vital(Use::Request));
     assert!(!pool.account().refuses(SMALL_MESSAGE_BYTES));
     assert!(pool.account().refuses(SMALL_MESSAGE_BYTES + 1));
+}
+
+#[test]
+fn light_connections_use_up_the_reserve_for_streams_first_and_for_operators_last() {
+    let pool = pool();
+    let (light, mut others) = (pool.account(), pool.account().charge(Use::Request, 0));
+    for (eighths, refused) in [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3), (6, 4)] {
+        others.set((128 + eighths) * MIB);
+        let refusals = [
+            light.refuses_more(Use::Standing),
+            light.refuses_vital(Use::Standing),
+            light.refuses_more(Use::Request),
+            light.refuses_vital(Use::Request),
+        ];
+        assert_eq!(refusals, [0, 1, 2, 3].map(|nth| nth < refused), "{eighths}");
+    }
+}
+
+#[test]
+fn responses_beyond_the_pool_refuse_light_connections_only_if_there_are_very_many() {
+    let (pool, cut) = (pool(), CancellationToken::new());
+    let _writes = pool.account().charge(Use::Request, 60 * MIB);
+    let _responses = pool.account().charge(Use::Unsent, 100 * MIB);
+    let calm = pool.connect(&cut);
+    assert!(!calm.account.refuses(40_000) && !calm.account.refuses_unread(40_000));
+    let _open = Vec::from_iter((0..2000).map(|_| pool.connect(&cut)));
+    assert!(calm.account.refuses(40_000) && calm.account.refuses_unread(40_000));
+    assert!(!calm.account.refuses(2 * CALL_BYTES));
+}
+
+#[test]
+fn connections_beyond_their_share_displace_each_other_and_get_free_places() {
+    let pool = MemoryPool::new(8 << 20);
+    let cuts = Vec::from_iter((0..1000).map(|_| CancellationToken::new()));
+    let mut open = Vec::from_iter(cuts.iter().map(|cut| pool.connect(cut)));
+    let placed = 7 * MIB / places::CONNECTION_BYTES;
+    for (nth, (connection, cut)) in open.iter().zip(&cuts).enumerate() {
+        assert_eq!(connection.account.takes_place(), nth < placed, "{nth}");
+        assert_eq!(cut.is_cancelled(), (placed..936).contains(&nth), "{nth}");
+    }
+    open.remove(0);
+    assert!(!open[placed].account.takes_place(), "it is being closed");
+    assert!(open[997].account.takes_place() && !open[998].account.takes_place());
+    drop(open);
+    assert_eq!(pool.used(), 0);
+}
+
+#[test]
+fn watches_take_the_places_of_connections() {
+    let (pool, cut) = (pool(), CancellationToken::new());
+    let mut watches = pool.account().charge(Use::Standing, 128 * MIB);
+    assert!(pool.connect(&cut).account.takes_place());
+    watches.set(130 * MIB);
+    assert!(!pool.connect(&cut).account.takes_place());
+}
+
+#[test]
+fn the_calls_of_very_many_connections_are_counted() {
+    let (pool, cut) = (pool(), CancellationToken::new());
+    let open = Vec::from_iter((0..4000).map(|_| pool.connect(&cut)));
+    let before = pool.used();
+    let call = |it: &places::CountedConnection| it.account.charge(Use::Request, CALL_BYTES);
+    let calls = Vec::from_iter(open.iter().map(call));
+    assert_eq!(pool.used() - before, calls.len() * CALL_BYTES);
+}
+
+#[test]
+fn streams_are_in_excess_only_after_the_pool_has_shrunk() {
+    let pool = pool();
+    let _streams = pool.account().charge(Use::Standing, 131 * MIB);
+    assert_eq!(pool.excess(), 0);
+    pool.resize(100 << 20);
+    assert_eq!(pool.excess(), 31 * MIB);
 }
 
 #[tokio::test]

@@ -132,6 +132,16 @@ impl Reader {
         Ok(view)
     }
 
+    /// The number of leases in this member's store.
+    pub async fn lease_count(&self) -> Result<u64, ApiError> {
+        let view = self.member.node.reads().view();
+        if let Some(count) = view.known_lease_count() {
+            return Ok(count);
+        }
+        let count = move || view.lease_count();
+        Ok(Box::pin(self.pool.run(ReadClass::Short, count)).await??)
+    }
+
     /// Rejects linearizable reads on a learner, which only serves serializable ones.
     pub fn check_learner(&self, request: &pb::RangeRequest) -> Result<(), ApiError> {
         if !request.serializable && self.member.role.is_learner() {

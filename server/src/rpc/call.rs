@@ -97,26 +97,35 @@ fn memory_use(method: &Method) -> Use {
     }
 }
 
-/// Refuses a call if its connection holds too much. The bytes of its request are already charged.
+/// Refuses a call if its connection holds too much, or has no place in the pool. The bytes of its request
+/// are already charged.
 pub fn check_memory(
     account: &ConnectionMemory,
     method: &Method,
     request_bytes: usize,
 ) -> Result<(), Status> {
     let used_for = memory_use(method);
-    let has_reserve = || {
-        request_bytes <= CALL_BYTES && is_vital(&method.path) && !account.refuses_vital(used_for)
-    };
-    if account.refuses_more(used_for) && !has_reserve() {
+    let is_vital = || request_bytes <= CALL_BYTES && is_vital(&method.path);
+    if !account.takes_place() && !is_vital() {
         AdmissionEvent::MemoryRefused.count();
-        let refusal = ApiError::RequestTooManyRequests;
-        return Err(match method.client_streams {
-            // After any other code, a Go client that resumes its watches closes them for good.
-            true => Status::unavailable(refusal.text()),
-            false => refusal.into(),
-        });
+        return Err(ApiError::TooManyConnections.into());
+    }
+    if account.refuses_more(used_for) && (!is_vital() || account.refuses_vital(used_for)) {
+        return Err(memory_refusal(method));
     }
     Ok(())
+}
+
+/// Counts the refusal of a call for lack of memory, and returns its status.
+pub fn memory_refusal(method: &Method) -> Status {
+    AdmissionEvent::MemoryRefused.count();
+    let refusal = ApiError::RequestTooManyRequests;
+    if method.client_streams {
+        // After any other code, a Go client that resumes its watches closes them for good.
+        Status::unavailable(refusal.text())
+    } else {
+        refusal.into()
+    }
 }
 
 impl Call {

@@ -74,12 +74,13 @@ pub fn reads_data(path: &str) -> bool {
     )
 }
 
-/// Whether this method may use the memory reserve: keep-alives, health checks and operators' calls.
+/// Whether this method may use the memory reserve: keep-alives, health checks, and operators' calls
+/// with their logins.
 pub fn is_vital(path: &str) -> bool {
     !needs_cluster(path)
         || path.starts_with("/etcdserverpb.Cluster/")
         || path.starts_with("/sternpostpb.")
-        || ["/LeaseKeepAlive", "/Alarm", "/Compact"]
+        || ["/LeaseKeepAlive", "/Alarm", "/Compact", "/Authenticate"]
             .iter()
             .any(|it| path.ends_with(it))
 }

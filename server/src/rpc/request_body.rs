@@ -5,17 +5,18 @@
 //! megabytes. It therefore gets only complete messages.
 
 use super::{
-    call::{Call, check_memory},
+    call::{Call, check_memory, memory_refusal},
     frames::{Frames, PREFIX_LEN},
 };
 use crate::{
     error::message_too_large,
-    memory::{MemoryReservation, SMALL_MESSAGE_BYTES, Use},
+    memory::{MemoryReservation, SMALL_MESSAGE_BYTES, UnreadRefused, Use},
 };
 use bytes::{Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use http_body::{Body, Frame};
 use std::{
+    error::Error,
     io::{self, Read as _},
     mem::take,
     pin::Pin,
@@ -100,6 +101,12 @@ impl Body for RequestBody {
         while let Some(body) = &mut this.body {
             let data = match ready!(Pin::new(body).poll_frame(cx)) {
                 Some(Ok(frame)) => this.receive(frame.into_data().unwrap_or_default())?,
+                Some(Err(error))
+                    if error.source().is_some_and(<dyn Error>::is::<UnreadRefused>) =>
+                {
+                    this.body = None;
+                    return Poll::Ready(Some(Err(memory_refusal(&this.call.method))));
+                }
                 // The client has reset the stream or lost its connection. Whatever status follows
                 // reaches no client, and is not a failure.
                 Some(Err(_)) => {

@@ -1,13 +1,14 @@
 //! Finds the memory limit, and follows a detected one while the member runs. Kubernetes can resize a
-//! container in place.
+//! container in place. Also shrinks the pool by the memory that the lasting state takes.
 
-use crate::{allocator, services::Services};
+use crate::{allocator, member::Member, services::Services, write::memory::LEASE_BYTES};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 use sternpost_config::{Config, MemoryShares};
 use sternpost_process::memory::available_bytes;
+use tokio::task::spawn_blocking;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -23,32 +24,54 @@ pub fn detect(config: &mut Config) {
     adopt(detected.unwrap_or(config.memory().limit));
 }
 
-/// Resizes the member's caches and pool whenever a detected limit changes.
+/// Keeps the member's shares in line with a detected limit, and with the lasting state.
 pub async fn follow(services: Arc<Services>) {
-    let Some(mut limit) = DETECTED.get().copied() else {
-        return;
-    };
-    let mut last_read = None;
+    let mut limit = services.member.config.sternpost_memory_limit;
+    let (mut shares, mut last_read) = (services.member.memory_shares(), None);
     loop {
+        let member = services.member.clone();
+        let Ok(lasting_bytes) = spawn_blocking(move || measure_lasting(&member)).await else {
+            return;
+        };
+        // Also without a change: a reduction takes several calls, and a snapshot resets the caches.
+        services.member.resize_memory(shares, lasting_bytes);
+        services.reader.pool.fit_into(shares.limit);
+        services.writes.resize(shares.writes);
         tokio::time::sleep(CHECK_INTERVAL).await;
         // A limit counts once it is read twice, because an unreadable file looks like no limit.
-        let read = available_bytes();
+        let read = DETECTED.get().and_then(|_| available_bytes());
         if let Some(bytes) = read.filter(|bytes| read == last_read && *bytes != limit) {
-            limit = bytes;
+            (limit, shares) = (bytes, MemoryShares::of(bytes));
             adopt(limit);
         }
         last_read = read;
-        // Also without a change: a reduction takes several calls, and a snapshot resets the caches.
-        let shares = MemoryShares::of(limit);
-        services.member.resize_memory(shares);
-        services.reader.pool.fit_into(shares.limit);
-        services.writes.resize(shares.writes);
     }
 }
 
+/// Updates the metrics of the lasting state, and returns its memory. What the store can't read counts
+/// as nothing: the requests that need it report the fault.
+fn measure_lasting(member: &Member) -> u64 {
+    let reads = member.node.reads();
+    let view = reads.view();
+    let parts = [
+        ("leases", view.lease_count().unwrap_or(0) * LEASE_BYTES),
+        ("users", view.auth().memory_bytes()),
+        ("long_keys", reads.file_key_bytes().unwrap_or(0)),
+        ("tokens", member.tokens.memory_bytes() as u64),
+        ("backup_backlog", reads.journal().memory_bytes() as u64),
+    ];
+    for (part, bytes) in parts {
+        let gauge = member.metrics.server.memory.with_label_values(&[part]);
+        gauge.set(bytes.cast_signed());
+    }
+    parts.iter().map(|(_, bytes)| bytes).sum()
+}
+
 fn adopt(bytes: u64) {
-    let limit = MemoryShares::of(bytes).limit;
-    tracing::info!(bytes = limit, "memory limit");
+    let shares = MemoryShares::of(bytes);
+    let (limit, parts) = (shares.limit, shares.parts());
+    let parts = parts.map(|(name, bytes)| format!("{name} {} MiB", bytes >> 20));
+    tracing::info!(bytes = limit, shares = parts.join(", "), "memory limit");
     if bytes < limit {
         tracing::warn!(
             available = bytes,

@@ -22,8 +22,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Approximate memory of a connection without calls.
-const CONNECTION_BYTES: usize = 24 << 10;
 
 /// A connected socket, with or without TLS.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -54,7 +52,6 @@ pub(super) async fn serve(
     stops: &StopTokens,
 ) {
     let io = DeferredIo::new(stream, served.account().clone());
-    let _state = served.account().charge(Use::Request, CONNECTION_BYTES);
     let (executor, unsent) = (Executor::default(), served.account().charge(Use::Unsent, 0));
     let streams = executor.spawner();
     let mut needs_linger = false;
@@ -150,7 +147,7 @@ async fn serve_http2(
     streams: Spawner,
 ) -> Result<(), BoxError> {
     let (io, token) = (socket.get_ref().clone(), stops.this.clone());
-    let mut bodies = http2::Bodies::new(socket.received());
+    let mut bodies = http2::Bodies::new(socket.received(), served.account().clone());
     let mut connection = http2::handshake(socket, limits).await?;
     let pings = connection.ping_pong().expect("this is the first call");
     // The token and the timer have a separate future, so that requests don't cause polls of them.

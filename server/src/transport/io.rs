@@ -12,6 +12,7 @@
 use crate::memory::ConnectionMemory;
 use parking_lot::Mutex;
 use std::{
+    cell::Cell,
     io::{self, IoSlice},
     pin::Pin,
     sync::Arc,
@@ -33,6 +34,11 @@ const SHRINK_TO: usize = 16 << 10;
 /// connections. Otherwise a client that sends faster than the server can process would starve those
 /// connections.
 const READ_TIME_SLICE: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// The last buffer that was sent on this thread, for the next writer. Idle connections keep none.
+    static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A socket with a write buffer. Clones share the socket.
 pub struct DeferredIo<S>(Arc<Mutex<WriteBuffer<S>>>);
@@ -120,6 +126,9 @@ impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
         if self.bytes.capacity() > SHRINK_ABOVE {
             self.bytes.shrink_to(SHRINK_TO);
         }
+        if self.bytes.capacity() > 0 {
+            SPARE_BUFFER.set(std::mem::take(&mut self.bytes));
+        }
         if !self.is_flushed {
             ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
             self.is_flushed = true;
@@ -131,6 +140,9 @@ impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
         if self.unsent() >= BUFFERED_MAX {
             self.writer_waits = true;
             return Poll::Pending;
+        }
+        if self.bytes.capacity() == 0 {
+            self.bytes = SPARE_BUFFER.take();
         }
         // If the client reads slowly but steadily, the buffer may never be empty, so remove the
         // sent part.

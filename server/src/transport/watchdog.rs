@@ -1,6 +1,8 @@
 //! The memory watchdog: ends streams that hold memory without making progress, but only while memory
 //! is short. If a whole connection is silent and no stream reports a stall, as with HTTP/1 or an
 //! incomplete request, it closes the connection. Idle watches have nothing to read, and never count.
+//!
+//! It also closes the heaviest connections if the pool has shrunk below their streams.
 
 use super::worker::{OpenConnection, Worker};
 use crate::memory::{ConnectionMemory, MemoryPool, Use};
@@ -75,10 +77,40 @@ async fn watch(pool: &MemoryPool, workers: &[Worker]) {
     loop {
         pool.until_short().await;
         sleep(POLL_INTERVAL).await;
+        close_heaviest(workers, pool.excess());
         if pool.is_short() {
             end_largest(stalled(workers, &mut seen), pool.margin());
         }
     }
+}
+
+/// Closes connections until they have released `excess` bytes. Of equal ones, the newest go first.
+fn close_heaviest(workers: &[Worker], excess: usize) {
+    if excess == 0 {
+        return;
+    }
+    let mut all = Vec::new();
+    for worker in workers {
+        worker.each(|number, open| {
+            all.push((
+                (open.account.bytes(Use::Standing), number),
+                open.cut.clone(),
+            ));
+        });
+    }
+    all.sort_unstable_by_key(|(weight, _)| *weight);
+    let (mut released, mut connections) = (0, 0);
+    while released < excess
+        && let Some(((bytes, _), cut)) = all.pop()
+    {
+        cut.cancel();
+        (released, connections) = (released + bytes, connections + 1);
+    }
+    tracing::warn!(
+        connections,
+        bytes = released,
+        "the memory pool has shrunk below its connections and watches, so the heaviest connections were closed: raise the memory limit"
+    );
 }
 
 fn stalled(workers: &[Worker], seen: &mut Seen) -> Vec<Holder> {

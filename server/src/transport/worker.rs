@@ -197,7 +197,8 @@ async fn serve_all(
             all: stopping.clone(),
             this: stopping.child_token(),
         };
-        let account = all.pool.account();
+        let counted = all.pool.connect(&stops.this);
+        let account = counted.account.clone();
         let open = OpenConnection {
             account: account.clone(),
             cut: stops.this.clone(),
@@ -210,7 +211,7 @@ async fn serve_all(
         };
         let handshakes = handshakes.clone();
         tasks.spawn(async move {
-            let _live = live;
+            let _live = (live, counted);
             let callbacks = protocols.callbacks.filter(|_| remote.is_some());
             let Some(socket) = unless_callback(socket, callbacks, &stops).await else {
                 return;

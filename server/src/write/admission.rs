@@ -134,6 +134,11 @@ impl WriteAdmission {
             .map(Some)
     }
 
+    /// Admits the grant of a lease.
+    pub async fn admit_lease(&self) -> Result<Pending<'_>, ApiError> {
+        self.store_memory.admit_lease(&self.reader).await
+    }
+
     /// Admits a change of users or roles that takes `growth` bytes of memory.
     pub async fn admit_auth(&self, change: &Change, growth: u64) -> Result<Pending<'_>, ApiError> {
         self.store_memory

@@ -1,5 +1,5 @@
 //! Refuses writes of what the store keeps in memory, once its share of the limit is used: long keys,
-//! and users and roles.
+//! users and roles, and leases.
 //!
 //! Every member has to apply what is committed, also after a restart. So the check comes before the
 //! proposal. Deletions are never refused.
@@ -13,11 +13,15 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::internal::auth_change::Change;
 
+/// The memory of a lease on the leader, just after its tables have grown.
+pub const LEASE_BYTES: u64 = 200;
+
 /// The costs of the writes that are admitted, but not applied yet.
 #[derive(Default)]
 pub struct StoreMemory {
     keys: AtomicU64,
     auth: AtomicU64,
+    leases: AtomicU64,
 }
 
 /// A write's part of such a cost.
@@ -67,6 +71,18 @@ impl StoreMemory {
         if total_bytes > shares.auth || row_bytes > shares.auth_row {
             AdmissionEvent::MemoryRefused.count();
             return Err(ApiError::TooManyUsersAndRoles);
+        }
+        Ok(pending)
+    }
+
+    /// Admits the grant of a lease. Grants that other members have in flight don't count yet, but their
+    /// queues of writes hold only a few thousand.
+    pub async fn admit_lease(&self, reader: &Reader) -> Result<Pending<'_>, ApiError> {
+        let (pending, pending_count) = Pending::add(&self.leases, 1);
+        let count = reader.lease_count().await? + pending_count;
+        if count * LEASE_BYTES > reader.member.memory_shares().leases {
+            AdmissionEvent::MemoryRefused.count();
+            return Err(ApiError::TooManyLeases);
         }
         Ok(pending)
     }

@@ -7,7 +7,7 @@ mod auto_disarm;
 pub mod compactor;
 pub mod demand;
 pub mod footprint;
-mod memory;
+pub mod memory;
 mod mixed;
 pub mod propose;
 pub mod quota;

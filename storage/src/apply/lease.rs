@@ -33,7 +33,7 @@ pub(super) fn grant(
         remaining_secs: 0,
         granted_index: index,
     };
-    txn.put_lease(lease);
+    txn.add_lease(lease);
     txn.changed(StateChange::LeaseGranted(lease));
     Ok(Response::LeaseGrant)
 }

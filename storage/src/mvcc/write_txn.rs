@@ -372,7 +372,13 @@ impl<'w> WriteTxn<'w> {
         lease::get(&self.pending(), id)
     }
 
-    /// Stores a new or changed lease.
+    /// Stores a new lease.
+    pub(crate) fn add_lease(&mut self, lease: LeaseInfo) {
+        self.writer.leases.growth += 1;
+        self.put_lease(lease);
+    }
+
+    /// Stores a changed or imported lease.
     pub(crate) fn put_lease(&mut self, lease: LeaseInfo) {
         let record = LeaseRecord {
             ttl_secs: lease.ttl_secs,
@@ -397,6 +403,7 @@ impl<'w> WriteTxn<'w> {
 
     /// Removes a lease. Its keys must already have been deleted.
     pub(crate) fn remove_lease(&mut self, id: LeaseId) {
+        self.writer.leases.growth -= 1;
         self.writer.overlay.delete_meta(&meta::lease(id));
         self.digest(DigestRecord::LeaseRevoked { id });
         self.changed(StateChange::LeaseRevoked(id));

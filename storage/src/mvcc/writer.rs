@@ -13,6 +13,7 @@ use crate::{
     error::Fault,
     failpoint,
     ids::Revision,
+    lease::LeaseCount,
     schema::{
         self, Family, corrupt,
         meta::{self, StateRow},
@@ -35,6 +36,7 @@ pub(crate) struct Writer {
     pub page_counts: Arc<PageCounts>,
     pub state: StateRow,
     pub cluster: ClusterState,
+    pub leases: LeaseCount,
     /// Whether the row of the terms is outdated. It is large, so a batch writes it only once.
     pub has_unsaved_terms: bool,
     /// The format version of the stored rows.
@@ -85,6 +87,7 @@ impl Writer {
             page_counts: Arc::default(),
             state,
             cluster,
+            leases: LeaseCount::default(),
             has_unsaved_terms: false,
             format: format.max(schema::FORMAT_WITHOUT_AUTH),
             on_disk_full: Box::new(|_| false),

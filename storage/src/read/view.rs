@@ -9,7 +9,7 @@ use crate::{
     etcd_rules::EtcdMembers,
     event::{Event, RevisionEvents},
     ids::{LeaseId, LogMark, MemberId},
-    lease::{self, LeaseInfo},
+    lease::{self, LeaseCount, LeaseInfo},
     mvcc::{
         compaction::{self, CompactionPlan},
         compare::{self, TxnPath},
@@ -46,6 +46,7 @@ pub struct ReadView {
     counts: CountTable,
     page_counts: Arc<PageCounts>,
     cluster: ClusterState,
+    leases: LeaseCount,
     live_views: Arc<AtomicU64>,
 }
 
@@ -65,6 +66,7 @@ impl ReadView {
             counts: writer.counts.table().clone(),
             page_counts: writer.page_counts.clone(),
             cluster: writer.cluster.clone(),
+            leases: writer.leases.clone(),
             live_views: live_views.clone(),
         }
     }
@@ -79,6 +81,7 @@ impl ReadView {
             counts: self.counts.clone(),
             page_counts: self.page_counts.clone(),
             cluster: self.cluster.clone(),
+            leases: self.leases.clone(),
             live_views: self.live_views.clone(),
         }
     }
@@ -391,6 +394,16 @@ impl ReadView {
     /// All leases, sorted by ID.
     pub fn leases(&self) -> Result<Vec<LeaseInfo>, Fault> {
         lease::all(&*self.snapshot)
+    }
+
+    /// The number of leases. The first call on a store reads all of them.
+    pub fn lease_count(&self) -> Result<u64, Fault> {
+        self.leases.count(&*self.snapshot)
+    }
+
+    /// Like [`Self::lease_count`], if that needs no read.
+    pub fn known_lease_count(&self) -> Option<u64> {
+        self.leases.known()
     }
 
     /// One lease.

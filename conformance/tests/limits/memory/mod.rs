@@ -3,11 +3,13 @@
 mod cluster;
 mod cores;
 mod deletions;
+mod fillers;
 mod limit;
 mod long_keys;
 mod reads;
 mod resize;
 mod roles;
+mod shares;
 mod streams;
 mod writes;
 

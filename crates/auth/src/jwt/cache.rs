@@ -10,11 +10,14 @@ use std::{collections::HashMap, mem, sync::Arc};
 const TOKENS_MAX: usize = 2 << 10;
 /// Longer tokens are not cached.
 const TOKEN_BYTES_MAX: usize = 2 << 10;
+/// The most memory that a token takes with its claims.
+const ENTRY_BYTES: usize = TOKEN_BYTES_MAX + 256;
 
 /// A cache of the claims of verified tokens. It holds at most twice [`TOKENS_MAX`] tokens.
 pub(super) struct VerifiedTokens<T>(Mutex<Generations<T>>);
 
 struct Generations<T> {
+    tokens_max: usize,
     new: HashMap<Box<str>, Arc<T>>,
     old: HashMap<Box<str>, Arc<T>>,
 }
@@ -22,9 +25,21 @@ struct Generations<T> {
 impl<T> VerifiedTokens<T> {
     pub(super) fn new() -> Self {
         Self(Mutex::new(Generations {
+            tokens_max: TOKENS_MAX,
             new: HashMap::new(),
             old: HashMap::new(),
         }))
+    }
+
+    /// See [`crate::Tokens::limit`].
+    pub(super) fn limit(&self, bytes: usize) {
+        self.0.lock().tokens_max = TOKENS_MAX.min(bytes / 2 / ENTRY_BYTES);
+    }
+
+    /// See [`crate::Tokens::memory_bytes`].
+    pub(super) fn memory_bytes(&self) -> usize {
+        let verified = self.0.lock();
+        (verified.new.len() + verified.old.len()) * ENTRY_BYTES
     }
 
     /// The claims of a recently verified token.
@@ -48,7 +63,7 @@ impl<T> VerifiedTokens<T> {
 
 impl<T> Generations<T> {
     fn add(&mut self, token: Box<str>, claims: Arc<T>) {
-        if self.new.len() >= TOKENS_MAX {
+        if self.new.len() >= self.tokens_max {
             self.old = mem::take(&mut self.new);
         }
         self.new.insert(token, claims);
@@ -87,5 +102,13 @@ mod tests {
         for client in 0..1000 {
             assert_eq!(verified.get(&token(client)).as_deref(), Some(&client));
         }
+    }
+
+    #[test]
+    fn cache_stays_within_a_lower_limit() {
+        let verified = VerifiedTokens::new();
+        verified.limit(100_000);
+        (0..1000).for_each(|number| verified.put(&number.to_string(), &Arc::new(())));
+        assert!((40_000..=100_000).contains(&verified.memory_bytes()));
     }
 }

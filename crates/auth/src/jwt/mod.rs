@@ -79,6 +79,16 @@ fn read(option: &str, path: &Path) -> anyhow::Result<Option<KeyFile>> {
 }
 
 impl Jwt {
+    /// See [`crate::Tokens::limit`].
+    pub(crate) fn limit(&self, bytes: usize) {
+        self.verified.limit(bytes);
+    }
+
+    /// See [`crate::Tokens::memory_bytes`].
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.verified.memory_bytes()
+    }
+
     /// Loads the key files.
     pub fn load(options: &JwtOptions) -> anyhow::Result<Self> {
         let method = Method::find(&options.sign_method).context(

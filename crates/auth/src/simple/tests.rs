@@ -218,3 +218,14 @@ fn a_token_of_etcd_names_the_index_before_its_login() {
     assert!(is_valid("abcdefghijklmnop.4"));
     assert!(!is_valid("abcdefghijklmnop.5") && !is_valid("Abcdefghijklmnop.4"));
 }
+
+#[test]
+fn the_next_login_makes_the_table_fit_a_lower_limit() {
+    let (tokens, now) = (SimpleTokens::new(TTL), Instant::now());
+    (0..5000).for_each(|index| drop(log_in(&tokens, "ann", index, now)));
+    tokens.limit(100_000);
+    for index in 5000..5100 {
+        log_in(&tokens, "ann", index, now);
+        assert!((90_000..=100_000).contains(&tokens.memory_bytes()));
+    }
+}

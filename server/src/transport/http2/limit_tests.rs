@@ -1,10 +1,7 @@
 //! No amount of ordinary traffic closes a connection, and floods occupy a bounded amount of memory.
 //! The client writes single frames.
 
-use super::{
-    incoming::UNMERGED_MAX,
-    tests::{SETTINGS, Server, open, until_idle},
-};
+use super::tests::{SETTINGS, Server, open, until_idle};
 use crate::{
     memory::{CALL_BYTES, Use},
     transport::{
@@ -152,15 +149,41 @@ async fn empty_pieces_of_a_response_are_not_sent() {
 async fn unread_frames_are_merged_and_a_waiting_reader_is_still_woken() {
     let mut client = Client::connect().await;
     client.send(&[&post(3, "/count-later")]).await;
-    let sent = 8 * UNMERGED_MAX;
+    let sent = 8 * UNANSWERED_MAX;
     let frames = frame(DATA, 0, 3, b"x").repeat(sent);
     let end = frame(DATA, END_STREAM, 3, b"");
     client.send(&[&frames, &end]).await;
     let counted = String::from_utf8(client.receive(DATA, 3).await).unwrap();
     let (pieces, bytes) = counted.split_once(' ').unwrap();
-    assert!(pieces.parse::<usize>().unwrap() < 2 * UNMERGED_MAX);
+    assert!(pieces.parse::<usize>().unwrap() < 2 * UNANSWERED_MAX);
     assert_eq!(bytes, sent.to_string());
     client.assert_echo().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_requests_count_until_they_are_read_or_refused() {
+    for (others_bytes, is_served) in [(0, true), (2 << 30, false)] {
+        let mut client = Client::connect().await;
+        let account = client.server.account.clone();
+        let _others = account.charge(Use::Request, others_bytes);
+        let held = || account.bytes(Use::Request) - others_bytes;
+        let frames = frame(DATA, 0, 3, &[7; 10_000]).repeat(100);
+        let end = frame(DATA, END_STREAM, 3, b"");
+        client
+            .send(&[&post(3, "/count-later"), &frames, &end])
+            .await;
+        until_idle().await;
+        assert_eq!(held() > 950_000, is_served, "{}", held());
+        let answer = String::from_utf8(client.receive(DATA, 3).await).unwrap();
+        let expected = if is_served {
+            " 1000000"
+        } else {
+            "unread requests"
+        };
+        assert!(answer.ends_with(expected), "{answer}");
+        assert_eq!(held(), 0);
+        client.assert_echo().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use h2::server::{Builder, Connection, Handshake};
 use std::{
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
     time::Duration,
 };
 use sternpost_executor::Spawner;
@@ -89,9 +89,11 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
     responses: &Responses,
     cx: &mut Context<'_>,
 ) -> Poll<Result<(), h2::Error>> {
-    loop {
-        bodies.merge_if_due();
-        let Some((request, reply)) = ready!(connection.poll_accept(cx)?) else {
+    if bodies.is_merge_due() {
+        bodies.merge();
+    }
+    while let Poll::Ready(accepted) = connection.poll_accept(cx)? {
+        let Some((request, reply)) = accepted else {
             return Poll::Ready(Ok(()));
         };
         if service.sheds(&request) {
@@ -105,6 +107,11 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
             }
         });
     }
+    if bodies.is_merge_due() {
+        // The streams run first, and usually leave nothing to merge.
+        cx.waker().wake_by_ref();
+    }
+    Poll::Pending
 }
 
 #[cfg(test)]

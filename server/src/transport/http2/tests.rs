@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use axum::{Router, body::Body, routing::any};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use h2::{
     Reason, RecvStream, SendStream,
     client::{self, ResponseFuture, SendRequest},
@@ -72,9 +72,11 @@ fn pages(produced: Arc<AtomicUsize>, dropped: CancellationToken) -> Router {
     let gaps = async || Body::from_stream(stream::iter(["", "text"].map(io::Result::Ok)));
     let count_later = async |body: Body| {
         sleep(Duration::from_secs(1)).await;
-        let pieces = body.into_data_stream().map(|piece| piece.unwrap().len());
-        let pieces: Vec<usize> = pieces.collect().await;
-        format!("{} {}", pieces.len(), pieces.iter().sum::<usize>())
+        let pieces = body.into_data_stream().map_ok(|piece| piece.len());
+        match pieces.try_collect::<Vec<_>>().await {
+            Ok(pieces) => format!("{} {}", pieces.len(), pieces.iter().sum::<usize>()),
+            Err(error) => error.to_string(),
+        }
     };
     Router::new()
         .route("/gaps", any(gaps))

@@ -139,7 +139,8 @@ async fn a_slow_reader_stops_the_writer() {
         all.len()
     });
     near.shutdown().await.unwrap();
-    assert!(near.0.lock().bytes.capacity() <= SHRINK_ABOVE);
+    assert_eq!(near.0.lock().bytes.capacity(), 0);
+    assert!(SPARE_BUFFER.take().capacity() <= SHRINK_ABOVE);
     drop(near);
     assert_eq!(reader.await.unwrap(), written);
 }

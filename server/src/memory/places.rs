@@ -1,0 +1,141 @@
+//! Limits the number of connections.
+//!
+//! A connection gets a place in the pool if there is room. Otherwise it is served all the same, since
+//! only its calls show whether it belongs to an operator. But such an overflow connection may make only
+//! vital calls, and is closed when too many newer ones have arrived. It gets a place with its first
+//! call after there is room again.
+
+use super::{Ceiling, ConnectionMemory, MemoryPool, SMALL_MESSAGE_BYTES, Use, connection::Account};
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+use tokio_util::sync::CancellationToken;
+
+/// Approximate memory of a connection without calls.
+pub(super) const CONNECTION_BYTES: usize = 24 << 10;
+/// Minimum interval between two warnings about connections without a place.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The connections of a pool.
+pub(super) struct Places {
+    connections: Mutex<Connections>,
+    share_bytes: AtomicUsize,
+}
+
+#[derive(Default)]
+struct Connections {
+    /// The number of connections that have a place.
+    placed: usize,
+    /// Closes each of the others, by its number.
+    overflow: BTreeMap<u64, CancellationToken>,
+    last_number: u64,
+    warned_at: Option<Instant>,
+}
+
+impl Default for Places {
+    fn default() -> Self {
+        Self {
+            connections: Mutex::default(),
+            share_bytes: SMALL_MESSAGE_BYTES.into(),
+        }
+    }
+}
+
+impl Places {
+    /// An amount that is harmless even if every connection holds it.
+    pub(super) fn share_bytes(&self) -> usize {
+        self.share_bytes.load(Relaxed)
+    }
+}
+
+impl Connections {
+    /// Gives a connection a place, if there is room. An eighth of the pool is left for calls.
+    fn try_place(&mut self, account: &Account) -> bool {
+        let pool = &account.pool;
+        let has_room = (self.placed + 1) * CONNECTION_BYTES <= pool.size() / 8 * 7
+            && pool.bytes(Use::Standing) + CONNECTION_BYTES <= pool.ceiling(Ceiling::Streams);
+        if has_room {
+            self.overflow.remove(&account.overflow.swap(0, Relaxed));
+            self.change(account, 1);
+        }
+        has_room
+    }
+
+    fn change(&mut self, account: &Account, places: isize) {
+        let pool = &account.pool;
+        self.placed = self.placed.strict_add_signed(places);
+        let share_bytes = SMALL_MESSAGE_BYTES.min(pool.margin() / self.placed.max(1));
+        pool.places.share_bytes.store(share_bytes, Relaxed);
+        account.add(Use::Standing, places * CONNECTION_BYTES as isize);
+    }
+
+    fn add_overflow(&mut self, account: &Account, cut: CancellationToken) {
+        self.last_number += 1;
+        account.overflow.store(self.last_number, Relaxed);
+        self.overflow.insert(self.last_number, cut);
+        while self.overflow.len() * CONNECTION_BYTES > account.pool.reserve_bytes() / 4
+            && let Some((_, oldest)) = self.overflow.pop_first()
+        {
+            oldest.cancel();
+        }
+        if (self.warned_at).is_none_or(|it| it.elapsed() > WARNING_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(
+                connections = self.placed,
+                "the memory can't hold more connections, so new ones serve only keep-alives, health checks and operators: close some, or raise the memory limit"
+            );
+        }
+    }
+}
+
+/// An open connection, which counts until this value is dropped.
+pub struct CountedConnection {
+    /// The memory of the connection.
+    pub account: ConnectionMemory,
+}
+
+impl MemoryPool {
+    /// Counts a new connection. `cut` closes it.
+    pub fn connect(self: &Arc<Self>, cut: &CancellationToken) -> CountedConnection {
+        let (account, mut connections) = (self.account(), self.places.connections.lock());
+        if let Some(account) = &account.0
+            && !connections.try_place(account)
+        {
+            connections.add_overflow(account, cut.clone());
+        }
+        CountedConnection { account }
+    }
+}
+
+impl ConnectionMemory {
+    /// Whether the connection has a place, or can take one now.
+    pub fn takes_place(&self) -> bool {
+        let Some(account) = self.0.as_ref().filter(|it| it.overflow.load(Relaxed) != 0) else {
+            return true;
+        };
+        let mut connections = account.pool.places.connections.lock();
+        match account.overflow.load(Relaxed) {
+            0 => true,
+            number => connections.overflow.contains_key(&number) && connections.try_place(account),
+        }
+    }
+}
+
+impl Drop for CountedConnection {
+    fn drop(&mut self) {
+        let Some(account) = &self.account.0 else {
+            return;
+        };
+        let mut connections = account.pool.places.connections.lock();
+        match account.overflow.load(Relaxed) {
+            0 => connections.change(account, -1),
+            number => drop(connections.overflow.remove(&number)),
+        }
+    }
+}
