@@ -35,6 +35,8 @@ pub(super) struct Account {
     pub(super) turns: Turns,
     /// The connection's number among those without a place, or else 0.
     pub(super) overflow: AtomicU64,
+    /// The memory of its TLS session, which doesn't make it heavy.
+    pub(super) tls_bytes: usize,
     bytes: [AtomicIsize; USES],
     reported: [AtomicIsize; POOL_USES],
     moved: AtomicU64,
@@ -65,10 +67,15 @@ impl Account {
 impl MemoryPool {
     /// Starts to count the memory of a new connection.
     pub fn account(self: &Arc<Self>) -> ConnectionMemory {
+        self.account_with(0)
+    }
+
+    pub(super) fn account_with(self: &Arc<Self>, tls_bytes: usize) -> ConnectionMemory {
         ConnectionMemory(Some(Arc::new(Account {
             pool: self.clone(),
             turns: Turns::new(),
             overflow: AtomicU64::new(0),
+            tls_bytes,
             bytes: Default::default(),
             reported: Default::default(),
             moved: AtomicU64::new(0),
@@ -173,10 +180,13 @@ impl ConnectionMemory {
     }
 
     fn exceeds(&self, used_for: Use, bytes: usize, [heavy, light]: [Ceiling; 2]) -> bool {
-        let Some(Account { pool, .. }) = self.0.as_deref() else {
+        let Some(Account {
+            pool, tls_bytes, ..
+        }) = self.0.as_deref()
+        else {
             return false;
         };
-        let held = self.bytes(Use::Request) + bytes;
+        let held = (self.bytes(Use::Request) + bytes).saturating_sub(*tls_bytes);
         if held <= SMALL_MESSAGE_BYTES.min(LEAST_BYTES + pool.places.share_bytes()) {
             // Other clients' responses must not keep a calm client out.
             pool.bytes(Use::Request) + bytes >= pool.ceiling(light)

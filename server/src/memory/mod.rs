@@ -18,6 +18,7 @@ mod places;
 mod responses;
 
 pub use connection::{ConnectionMemory, MemoryReservation, UnreadRefused, holding};
+pub use places::CountedConnection;
 pub use responses::{ResponseMemory, SHORT_RESPONSE_BYTES};
 
 use permits::Permits;

@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Approximate memory of a connection without calls.
 pub(super) const CONNECTION_BYTES: usize = 24 << 10;
+/// What TLS adds to that.
+const TLS_BYTES: usize = 26 << 10;
 /// Minimum interval between two warnings about connections without a place.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -32,6 +34,8 @@ pub(super) struct Places {
 struct Connections {
     /// The number of connections that have a place.
     placed: usize,
+    /// Their memory without calls.
+    placed_bytes: usize,
     /// Closes each of the others, by its number.
     overflow: BTreeMap<u64, CancellationToken>,
     last_number: u64,
@@ -54,12 +58,19 @@ impl Places {
     }
 }
 
+impl Account {
+    fn connection_bytes(&self) -> usize {
+        CONNECTION_BYTES + self.tls_bytes
+    }
+}
+
 impl Connections {
     /// Gives a connection a place, if there is room. An eighth of the pool is left for calls.
     fn try_place(&mut self, account: &Account) -> bool {
         let pool = &account.pool;
-        let has_room = (self.placed + 1) * CONNECTION_BYTES <= pool.size() / 8 * 7
-            && pool.bytes(Use::Standing) + CONNECTION_BYTES <= pool.ceiling(Ceiling::Streams);
+        let bytes = account.connection_bytes();
+        let has_room = self.placed_bytes + bytes <= pool.size() / 8 * 7
+            && pool.bytes(Use::Standing) + bytes <= pool.ceiling(Ceiling::Streams);
         if has_room {
             self.overflow.remove(&account.overflow.swap(0, Relaxed));
             self.change(account, 1);
@@ -69,17 +80,19 @@ impl Connections {
 
     fn change(&mut self, account: &Account, places: isize) {
         let pool = &account.pool;
+        let bytes = places * account.connection_bytes() as isize;
         self.placed = self.placed.strict_add_signed(places);
+        self.placed_bytes = self.placed_bytes.strict_add_signed(bytes);
         let share_bytes = SMALL_MESSAGE_BYTES.min(pool.margin() / self.placed.max(1));
         pool.places.share_bytes.store(share_bytes, Relaxed);
-        account.add(Use::Standing, places * CONNECTION_BYTES as isize);
+        account.add(Use::Standing, bytes);
     }
 
     fn add_overflow(&mut self, account: &Account, cut: CancellationToken) {
         self.last_number += 1;
         account.overflow.store(self.last_number, Relaxed);
         self.overflow.insert(self.last_number, cut);
-        while self.overflow.len() * CONNECTION_BYTES > account.pool.reserve_bytes() / 4
+        while self.overflow.len() * account.connection_bytes() > account.pool.reserve_bytes() / 4
             && let Some((_, oldest)) = self.overflow.pop_first()
         {
             oldest.cancel();
@@ -103,7 +116,21 @@ pub struct CountedConnection {
 impl MemoryPool {
     /// Counts a new connection. `cut` closes it.
     pub fn connect(self: &Arc<Self>, cut: &CancellationToken) -> CountedConnection {
-        let (account, mut connections) = (self.account(), self.places.connections.lock());
+        self.connect_with(0, cut)
+    }
+
+    /// Like [`Self::connect`], for a listener with TLS.
+    pub fn connect_tls(self: &Arc<Self>, cut: &CancellationToken) -> CountedConnection {
+        self.connect_with(TLS_BYTES, cut)
+    }
+
+    fn connect_with(
+        self: &Arc<Self>,
+        tls_bytes: usize,
+        cut: &CancellationToken,
+    ) -> CountedConnection {
+        let account = self.account_with(tls_bytes);
+        let mut connections = self.places.connections.lock();
         if let Some(account) = &account.0
             && !connections.try_place(account)
         {

@@ -139,6 +139,16 @@ fn connections_beyond_their_share_displace_each_other_and_get_free_places() {
 }
 
 #[test]
+fn connections_with_tls_take_more_memory_but_are_as_light() {
+    let (pool, cut) = (MemoryPool::new(8 << 20), CancellationToken::new());
+    let connect = || Some(pool.connect_tls(&cut)).filter(|it| it.account.takes_place());
+    let open = Vec::from_iter(std::iter::from_fn(connect));
+    assert_eq!(open.len(), 7 * MIB / (50 << 10));
+    let _others = pool.account().charge(Use::Request, MIB);
+    assert!(!open[0].account.refuses(8 * CALL_BYTES));
+}
+
+#[test]
 fn watches_take_the_places_of_connections() {
     let (pool, cut) = (pool(), CancellationToken::new());
     let mut watches = pool.account().charge(Use::Standing, 128 * MIB);
@@ -152,7 +162,7 @@ fn the_calls_of_very_many_connections_are_counted() {
     let (pool, cut) = (pool(), CancellationToken::new());
     let open = Vec::from_iter((0..4000).map(|_| pool.connect(&cut)));
     let before = pool.used();
-    let call = |it: &places::CountedConnection| it.account.charge(Use::Request, CALL_BYTES);
+    let call = |it: &CountedConnection| it.account.charge(Use::Request, CALL_BYTES);
     let calls = Vec::from_iter(open.iter().map(call));
     assert_eq!(pool.used() - before, calls.len() * CALL_BYTES);
 }

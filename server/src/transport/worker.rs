@@ -10,7 +10,7 @@ use crate::{
     actor::Connection,
     cluster::Callbacks,
     listener_service::ListenerService,
-    memory::{ConnectionMemory, MemoryPool},
+    memory::{ConnectionMemory, CountedConnection, MemoryPool},
 };
 use parking_lot::Mutex;
 use socket2::Socket;
@@ -197,7 +197,7 @@ async fn serve_all(
             all: stopping.clone(),
             this: stopping.child_token(),
         };
-        let counted = all.pool.connect(&stops.this);
+        let counted = count(&all.pool, &protocols, &stops);
         let account = counted.account.clone();
         let open = OpenConnection {
             account: account.clone(),
@@ -249,6 +249,14 @@ async fn serve_all(
     }
     tasks.close();
     tasks.wait().await;
+}
+
+/// Counts a new connection in the pool.
+fn count(pool: &Arc<MemoryPool>, protocols: &Protocols, stops: &StopTokens) -> CountedConnection {
+    match protocols.tls {
+        Some(_) => pool.connect_tls(&stops.this),
+        None => pool.connect(&stops.this),
+    }
 }
 
 /// Returns the socket, unless it is another member's callback or has failed.
