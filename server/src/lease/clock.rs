@@ -370,6 +370,12 @@ impl Shard {
     /// Removes stale wake-ups (those that are no longer the current wake-up of any lease) if there
     /// are many. They would otherwise stay until they fire, which can take years.
     fn drop_stale(&mut self) {
+        // The pool of memory gets back the share of leases that have ended.
+        if self.leases.capacity() > 4 * self.leases.len() + STALE_MAX {
+            self.leases.shrink_to(2 * self.leases.len());
+            self.expiries.shrink_to(2 * self.leases.len());
+            self.checkpoints.shrink_to(2 * self.leases.len());
+        }
         let leases = &self.leases;
         if self.expiries.len() > 2 * leases.len() + STALE_MAX {
             self.expiries.retain(|Reverse((at, id))| {

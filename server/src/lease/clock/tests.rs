@@ -270,3 +270,14 @@ fn renewals_cost_no_wake_ups() {
     assert_eq!(countdown.wakes(), 1);
     assert_eq!(countdown.take_expired(10, 109_999 * MS), [1]);
 }
+
+#[test]
+fn revoked_leases_leave_no_memory_behind() {
+    let leases: Vec<LeaseInfo> = (1..=100_000).map(|id| lease(id, DAY_SECS)).collect();
+    let countdown = granted(&leases);
+    leases.iter().for_each(|it| countdown.revoked(it.id.0));
+    for shard in &countdown.shards {
+        let shard = shard.lock();
+        assert!(shard.leases.capacity().max(shard.expiries.capacity()) <= 8 * STALE_MAX);
+    }
+}
