@@ -63,8 +63,8 @@ struct Target {
 ///
 /// A request that exceeds a rate waits. Each member enforces the rate separately, so a client that
 /// uses three members gets three times the rate. A write that would grow a prefix beyond its quota
-/// fails with ResourceExhausted. Deletions and small conditional updates still succeed. A rule set
-/// with --warn or --for doesn't remove an existing permanent rule.
+/// fails with ResourceExhausted. Deletions still succeed, and so do conditional updates within a
+/// margin. A rule set with --warn or --for doesn't remove an existing permanent rule.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
 #[command(after_help = "\
