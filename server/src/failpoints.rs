@@ -74,6 +74,7 @@ pub fn start(variables: &[(String, String)]) -> anyhow::Result<()> {
 #[expect(unsafe_code, reason = "only libc exits without clean-up")]
 fn end(point: &str) -> ! {
     tracing::error!(target: FATAL, point, "a failpoint ends this process");
+    sternpost_process::sockets::hang_up();
     // SAFETY: `_exit` ends the process and touches no memory.
     unsafe { libc::_exit(EXIT_FATAL) }
 }

@@ -217,6 +217,7 @@ impl Services {
             // process must not continue without the task: leases, for example, would never expire.
             if task.catch_unwind().await.is_err() {
                 tracing::error!("background task panicked; aborting the process");
+                sternpost_process::sockets::hang_up();
                 std::process::abort();
             }
         });

@@ -13,4 +13,5 @@ pub mod memory;
 pub mod progress;
 pub mod scratch;
 mod seccomp;
+pub mod sockets;
 pub mod text;

@@ -186,6 +186,7 @@ impl Observer for NodeObserver {
 #[expect(unsafe_code, reason = "only libc exits without clean-up")]
 pub fn exit_fatally(text: &str) -> ! {
     tracing::error!(target: logging::FATAL, error = text, "fatal error; exiting");
+    sternpost_process::sockets::hang_up();
     // SAFETY: the call ends the process and touches no memory.
     unsafe { libc::_exit(EXIT_FATAL) }
 }
