@@ -38,6 +38,9 @@ use tower::ServiceExt as _;
 /// address reconnects at once, and would otherwise make a handshake for each call.
 const SHED_CONNECTION_AGE: Duration = Duration::from_millis(250);
 
+/// How the paths of etcd's gRPC methods begin.
+const CLIENT_PACKAGES: [&str; 3] = ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."];
+
 /// The HTTP service of a listener. Cheap to clone.
 #[derive(Clone)]
 pub struct ListenerService(Arc<Handlers>);
@@ -188,6 +191,17 @@ impl ConnectionService {
         let calls = self.service.0.calls.as_ref();
         calls.is_some_and(|it| it.sheds(request.uri().path()))
             && self.opened.elapsed() >= SHED_CONNECTION_AGE
+    }
+
+    /// Whether this is a connection to a peer URL.
+    pub fn is_for_peers(&self) -> bool {
+        self.service.0.peers.is_some()
+    }
+
+    /// Whether a client of etcd's API has this peer URL among its endpoints.
+    pub fn is_misdirected<B>(&self, request: &Request<B>) -> bool {
+        let is_call = |package| request.uri().path().starts_with(package);
+        self.is_for_peers() && CLIENT_PACKAGES.into_iter().any(is_call)
     }
 
     /// Starts to handle a request.

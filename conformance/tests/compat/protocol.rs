@@ -8,6 +8,7 @@ use sternpost_conformance::differential::inbox::WatchStream;
 use sternpost_conformance::http2::{self, Http2Connection, frame};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::wait::until_async;
+use sternpost_conformance::{binaries, command};
 use sternpost_proto::etcdserverpb as pb;
 use tonic::codec::CompressionEncoding;
 use tonic::{Code, Request, Status};
@@ -22,6 +23,30 @@ const OVER_GRPC: usize = 3 << 20;
 /// a watch response.
 const HALF_FRAGMENT: usize = 480 << 10;
 const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
+
+/// etcd 3.4 and 3.5 serve clients at their peer URLs, so such lists of endpoints exist. The load
+/// outlasts several connections to the peer URL.
+#[test]
+fn a_client_with_a_peer_url_among_its_endpoints_is_served() {
+    for kind in KINDS {
+        let target = new_server(kind);
+        let endpoints = format!(
+            "--endpoints={},{}",
+            target.endpoint(),
+            target.peer_endpoint()
+        );
+        let load = [
+            &endpoints,
+            "--clients=8",
+            "put",
+            "--total=400",
+            "--rate=200",
+        ];
+        let report = command::run(&binaries::benchmark(), &load).answer;
+        let has_no_errors = report.contains("Requests/sec") && !report.contains("Error");
+        assert!(has_no_errors, "{kind:?}: {report}");
+    }
+}
 
 #[tokio::test]
 async fn a_message_over_the_limit_is_refused_alike() {

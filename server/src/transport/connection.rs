@@ -22,6 +22,10 @@ use tokio_util::sync::CancellationToken;
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a peer port withholds its HTTP/2 settings from a connection without a request. Members
+/// call at once. gRPC clients wait for the settings, and meanwhile use their other endpoints, as they
+/// do with etcd. Some proxies wait too, so the delay must end.
+const PEER_GREETING_DELAY: Duration = Duration::from_millis(250);
 
 /// A connected socket, with or without TLS.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -140,12 +144,17 @@ fn push_after_polls(
 }
 
 async fn serve_http2(
-    socket: FrameFilter<DeferredIo<impl Socket>>,
+    mut socket: FrameFilter<DeferredIo<impl Socket>>,
     served: ConnectionService,
     limits: Limits,
     stops: &StopTokens,
     streams: Spawner,
 ) -> Result<(), BoxError> {
+    if served.is_for_peers()
+        && let Ok(read) = tokio::time::timeout(PEER_GREETING_DELAY, socket.first_request()).await
+    {
+        read?;
+    }
     let (io, token) = (socket.get_ref().clone(), stops.this.clone());
     let mut bodies = http2::Bodies::new(socket.received(), served.account().clone());
     let mut connection = http2::handshake(socket, limits).await?;

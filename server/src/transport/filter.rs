@@ -30,6 +30,7 @@ struct Frames {
     /// How many of the next bytes pass without inspection.
     unread: usize,
     is_http1: bool,
+    has_request: bool,
     /// A header block counts as one frame.
     received: FrameCount,
 }
@@ -51,6 +52,7 @@ impl Frames {
                 return Next::Wait;
             };
             if head.kind == HEADERS && head.length <= PAYLOAD_MAX_BYTES {
+                self.has_request = true;
                 let next = header_block(bytes);
                 if matches!(next, Next::Pass(_)) {
                     self.received.increment();
@@ -98,6 +100,7 @@ impl<S> FrameFilter<S> {
             preface: 0,
             unread: 0,
             is_http1: false,
+            has_request: false,
             received: FrameCount::default(),
         };
         Self {
@@ -126,13 +129,32 @@ impl<S> FrameFilter<S> {
     where
         S: AsyncRead + Unpin,
     {
-        while self.frames.preface < PREFACE.len() {
+        self.read_until(|it| it.frames.preface == PREFACE.len())
+            .await?;
+        Ok(self.frames.is_http1)
+    }
+
+    /// Waits until an HTTP/2 client begins a request, or has sent a frame's worth of other bytes. Later
+    /// reads still return all of them.
+    pub async fn first_request(&mut self) -> io::Result<()>
+    where
+        S: AsyncRead + Unpin,
+    {
+        let is_done = |it: &Self| it.frames.has_request || it.ready.len() > PAYLOAD_MAX_BYTES;
+        self.read_until(is_done).await
+    }
+
+    async fn read_until(&mut self, is_done: impl Fn(&Self) -> bool) -> io::Result<()>
+    where
+        S: AsyncRead + Unpin,
+    {
+        while !is_done(self) {
             if self.socket.read_buf(&mut self.waiting).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             self.advance();
         }
-        Ok(self.frames.is_http1)
+        Ok(())
     }
 
     /// The number of bytes at the start that pass unchanged.

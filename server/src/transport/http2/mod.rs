@@ -93,9 +93,15 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
         bodies.merge();
     }
     while let Poll::Ready(accepted) = connection.poll_accept(cx)? {
-        let Some((request, reply)) = accepted else {
+        let Some((request, mut reply)) = accepted else {
             return Poll::Ready(Ok(()));
         };
+        if service.is_misdirected(&request) {
+            // gRPC clients repeat a refused call once, on another connection.
+            connection.graceful_shutdown();
+            reply.send_reset(h2::Reason::REFUSED_STREAM);
+            continue;
+        }
         if service.sheds(&request) {
             connection.graceful_shutdown();
         }
