@@ -16,12 +16,13 @@
 //! 4. `housekeeping` flushes the store later, and then purges the entries from the log.
 //!
 //! Each module imports only from modules that come earlier in this list: `types`, `status`,
-//! `proposals`, `wal`, `space`, `state`, `apply`, `housekeeping`, `transfer`, `guard`, `peer`,
+//! `hold`, `proposals`, `wal`, `space`, `state`, `apply`, `housekeeping`, `transfer`, `guard`, `peer`,
 //! `consensus`, `node`, `testing`.
 
 mod apply;
 mod consensus;
 mod guard;
+mod hold;
 mod housekeeping;
 mod node;
 pub mod peer;

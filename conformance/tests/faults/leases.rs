@@ -220,6 +220,37 @@ async fn a_deposed_leader_returns_no_stale_lease_state() {
     }
 }
 
+/// During a rolling restart that raises the election timeout, the followers replace a leader long
+/// before it steps down.
+#[test]
+fn a_cut_off_leader_with_a_longer_election_timeout_renews_no_revoked_lease() {
+    let tested = Network::run(Protocol::Ipv4, 3, 1, |network| {
+        let plan = Plan::new(Kind::Sternpost, SIZE).without_fsync();
+        let mut cluster = plan.on(&Addresses::Network(Arc::clone(network))).prepare();
+        cluster.set_environment(0, vec![("ETCD_ELECTION_TIMEOUT".into(), "30000".into())]);
+        (0..SIZE).for_each(|nth| cluster.spawn(nth));
+        cluster.wait_healthy_all();
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
+        runtime.block_on(async {
+            cluster.make_leader(0).await;
+            let kept = RenewedLeases::grant(&cluster, 1, Duration::from_secs(600)).await;
+            assert_eq!(
+                renew(kept.clients[0].clone(), 1).await.expect("it leads"),
+                600
+            );
+            (2..=3).for_each(|other| network.links().set_both(1, other, Rule::CUT));
+            let mut next = cluster.client(1).lease;
+            let revoked = next.lease_revoke(pb::LeaseRevokeRequest { id: 1 }).await;
+            revoked.expect("two are a quorum");
+            let renewed = timeout(RESPONSE_TIMEOUT, renew(kept.clients[0].clone(), 1)).await;
+            assert!(!matches!(renewed, Ok(Ok(1..))), "{renewed:?}");
+        });
+    });
+    if let Err(why) = tested {
+        Network::missing(&why);
+    }
+}
+
 /// A cluster whose followers acknowledge each write long before the leader has applied it.
 struct SlowLeader {
     leader: Client,
@@ -299,7 +330,7 @@ async fn a_leader_with_a_slow_disk_knows_what_followers_have_acknowledged() {
     everywhere((90, 90, 1)).await;
 }
 
-/// A stream's renewals are answered one at a time. If each waited for a sync, a client with many
+/// A stream's renewals are answered in order. If each waited for a sync, a client with many
 /// leases would lose them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_does_not_wait_for_other_entries() {

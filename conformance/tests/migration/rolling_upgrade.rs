@@ -6,7 +6,7 @@ use std::{ops::Range, path::Path, sync::Arc, time::Duration};
 use sternpost_conformance::{
     binaries::{self, Kind, previous_release},
     client::Client,
-    cluster::{Cluster, Plan},
+    cluster::{Cluster, Plan, steady::SteadyLoad},
     command, wait,
 };
 use sternpost_proto::etcdserverpb as pb;
@@ -206,6 +206,31 @@ async fn each_version_installs_a_snapshot_of_the_other() {
         load.finish().await;
         cluster.wait_equal().await;
     }
+}
+
+/// Each version leads when it is killed, in each mix of versions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
+async fn leaders_that_crash_during_an_upgrade_lose_no_write() {
+    const PUTS: usize = 50;
+    let plan = Plan::new(Kind::Sternpost, MEMBERS).program(previous_release());
+    let mut cluster = plan.start();
+    let load = SteadyLoad::start(&cluster, "upgrade", 256);
+    let wait_for_puts = async |through| {
+        let goal = load.acked_through(through) + PUTS;
+        let is_reached = || async { (load.acked_through(through) >= goal).then_some(()) };
+        wait::until_async("further puts", LIMIT, is_reached).await;
+    };
+    cluster.set_program(binaries::sternpost());
+    for nth in (0..MEMBERS).flat_map(|nth| [nth, nth]) {
+        cluster.make_leader(nth).await;
+        wait_for_puts(nth).await;
+        cluster.kill(nth);
+        wait_for_puts((nth + 1) % MEMBERS).await;
+        cluster.start(nth);
+    }
+    assert_eq!(load.lost(&cluster, 0).await, [""; 0]);
+    cluster.wait_equal().await;
 }
 
 /// The leader changes only between requests, because etcd drops those that it forwards meanwhile.

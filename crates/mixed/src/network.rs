@@ -14,8 +14,8 @@ use sternpost_config::{Config, join_urls};
 use sternpost_datadir::takeover::{ModeFile, StoredMode};
 use sternpost_proto::internal as pb;
 use sternpost_raft::peer::{
-    Call, Caller, Dial, GrpcTransport, Guard, Incoming, NoTransport, PeerChannel, PeerError, Route,
-    Transport,
+    Call, Caller, Dial, GrpcTransport, Guard, Incoming, NoTransport, PeerChannel, PeerError,
+    Presence, Route, Transport,
 };
 use sternpost_storage::ReadHandle;
 use tokio::sync::{Notify, watch};
@@ -98,6 +98,10 @@ impl Transport for Network {
             }
             keeping.await;
         })
+    }
+
+    fn probe(&self, caller: Caller) -> BoxFuture<'static, Presence> {
+        self.grpc.probe(caller)
     }
 
     fn set_guard(&self, guard: Weak<Guard>) {

@@ -137,13 +137,14 @@ impl ElectionTimer {
         let context = &self.context;
         let stuck = context.disks.stuck().map(|stuck| stuck.part);
         context.permit.may_campaign()
+            && !context.follower_hold.forbids(context.identity.member_id)
             && (disks_allow_campaign(stuck, leaderless, context.election_timeout)
                 || self.voters() == [context.identity.member_id])
     }
 }
 
 /// The voters in the order of their turns, which changes with the term. The lost leader has none.
-fn campaign_order(mut voters: Vec<u64>, vote: Vote) -> Vec<u64> {
+pub(super) fn campaign_order(mut voters: Vec<u64>, vote: Vote) -> Vec<u64> {
     let term = vote.leader_id.term;
     // In term 0, each member has a committed vote for itself.
     voters.retain(|id| !(vote.committed && term > 0 && *id == vote.leader_id.voted_for));

@@ -87,7 +87,10 @@ impl Forwarder {
                     self.route(&mut queue);
                 }
                 reply = session::next_refusals(refusals) => self.handle_refusals(&mut queue, reply),
-                () = pending.released() => queue.ready.extend(pending.take_released()),
+                () = pending.released() => {
+                    queue.ready.extend(pending.take_released());
+                    self.route(&mut queue);
+                }
                 received = self.proposals.recv_many(&mut batches, BATCHES_MAX) => {
                     if received == 0 {
                         break;

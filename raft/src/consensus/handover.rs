@@ -116,7 +116,6 @@ impl LeaderOps {
                     tracing::info!(to = format!("{to:x}"), "transferring leadership");
                 }
                 asked = Some((to, Instant::now()));
-                self.context.counters.give_up_term(term);
                 let trigger = self.raft.trigger();
                 trigger.transfer_leader(to).await.map_err(stopped)?;
             }

@@ -3,6 +3,7 @@
 
 use crate::{
     apply::Raft,
+    hold::LeaderHold,
     peer::{Candidacy, LeaderContact},
     status::{FaultReporter, NodeCounters, now_us, stopped},
     types::{
@@ -35,6 +36,7 @@ pub(crate) struct LeadershipTracker {
     /// When this follower last received a message from its leader.
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) hold: Arc<LeaderHold>,
     pub(crate) timing: Timing,
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -63,7 +65,12 @@ impl LeadershipTracker {
                 _ = silence.tick() => {}
             }
         }
+        self.end_shortcuts();
+    }
+
+    fn end_shortcuts(&self) {
         self.counters.set_sole_leader(false, |_| {});
+        self.hold.lead(0, &[]);
     }
 
     /// Publishes the leadership and the role of this member. Returns true if this member is
@@ -98,6 +105,8 @@ impl LeadershipTracker {
             && is_sole_voter(&server.committed_membership_config, self.member);
         let acked = data.last_quorum_acked.as_ref();
         let is_leader = server.state == ServerState::Leader;
+        let voters = server.membership_config.membership().get_joint_config();
+        self.hold.lead(if is_leader { term } else { 0 }, voters);
         if sole && is_leader {
             self.counters.set_confirmed(now_us());
         } else if let Some(acked) = acked {
@@ -149,7 +158,7 @@ impl LeadershipTracker {
     }
 
     fn ended(self) {
-        self.counters.set_sole_leader(false, |_| {});
+        self.end_shortcuts();
         let metrics = self.raft.metrics();
         let state = metrics.borrow_watched().running_state.clone();
         match state {

@@ -3,8 +3,7 @@
 use super::context::Context;
 use crate::{
     apply::Raft,
-    peer::read_position,
-    types::{Leadership, ReadIndexError, etcd_change::VIRTUAL_VOTER},
+    types::{Leadership, etcd_change::VIRTUAL_VOTER},
 };
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
@@ -77,7 +76,7 @@ impl Progress {
     }
 }
 
-/// The operations of a leader: report progress, confirm leadership, and transfer it (`handover`).
+/// The operations of a leader: report progress, and transfer leadership (`handover`).
 #[derive(Clone)]
 pub(crate) struct LeaderOps {
     pub(crate) context: Context,
@@ -140,19 +139,6 @@ impl LeaderOps {
         Progress {
             last_index: data.last_log.as_ref().map_or(0, |last| count(last.index)),
             members: members.collect(),
-        }
-    }
-
-    /// Confirms the leadership with a quorum, and returns the term.
-    pub(crate) async fn confirm(&self) -> Result<u64, ReadIndexError> {
-        let term = self.leads().ok_or(ReadIndexError::NoLeader)?;
-        if !self.context.counters.is_sole_leader() {
-            read_position(&self.raft).await?;
-        }
-        if self.leads() == Some(term) {
-            Ok(term)
-        } else {
-            Err(ReadIndexError::LeaderChanged)
         }
     }
 }

@@ -6,7 +6,8 @@
 //!   is another member.
 //! - `startup_check`: at startup, asks the other members whether this member's data is a stale
 //!   copy. `minority`: stops a member whose voters have another history.
-//! - `election_timer`: starts elections. `standing`: keeps the connections to the other members.
+//! - `election_timer`: starts elections. `succession` starts one early if the leader's process is
+//!   gone, and `poll` decides who campaigns then. `standing`: keeps the connections to the other members.
 //! - `read_rounds`: read indexes for linearizable reads.
 //! - `changer`: membership changes. `joint`: ends joint configurations.
 //! - `leadership_tracker`: publishes the leadership from openraft's metrics. `leading`: the
@@ -26,12 +27,14 @@ mod joint;
 mod leadership_tracker;
 mod leading;
 mod minority;
+mod poll;
 mod preference;
 mod read_rounds;
 pub mod roster;
 mod session;
 mod standing;
 mod startup_check;
+mod succession;
 mod tasks;
 pub(crate) mod term;
 mod thread;

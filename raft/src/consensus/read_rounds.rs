@@ -63,7 +63,7 @@ impl ReadRounds {
         let mut arrived = Vec::with_capacity(JOINED_MAX);
         let mut waiting: Vec<(Instant, ReadGroup)> = Vec::new();
         let mut link = None;
-        let mut stop = self.stop.clone();
+        let (mut stop, mut leadership) = (self.stop.clone(), self.leadership.clone());
         loop {
             tokio::select! {
                 biased;
@@ -74,6 +74,7 @@ impl ReadRounds {
                     }
                 }
                 () = tokio::time::sleep(RETRY_PAUSE), if !waiting.is_empty() => {}
+                Ok(()) = leadership.changed(), if !waiting.is_empty() => {}
             }
             let now = Instant::now();
             waiting.extend(arrived.drain(..).map(|group| (now, group)));

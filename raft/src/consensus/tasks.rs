@@ -14,9 +14,11 @@ use super::{
     read_rounds::ReadRounds,
     standing::keep_connections,
     startup_check::StartupCheck,
+    succession::Succession,
 };
 use crate::{
     apply::Raft,
+    hold::LeaderHold,
     housekeeping::Purge,
     peer::Peers,
     proposals::ReadGroup,
@@ -24,7 +26,7 @@ use crate::{
     types::{Data, Leadership, LogId, RaftStatus, log_id},
     wal::LogStore,
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -68,6 +70,12 @@ impl Tasks {
             self.stop.clone(),
         ));
         tasks.spawn(self.election_timer().run(self.stop.clone()));
+        tasks.spawn(self.succession().run(self.stop.clone()));
+        tasks.spawn(extend_hold(
+            self.raft.clone(),
+            self.context.leader_hold.clone(),
+            self.stop.clone(),
+        ));
         tasks.spawn(self.abdication().run());
         tasks.spawn(serve_log(self.context.log.clone(), self.stop.clone()));
         tasks.spawn(self.changer(inboxes.changes).run());
@@ -94,6 +102,14 @@ impl Tasks {
             context: self.context.clone(),
             raft: self.raft.clone(),
             leadership: self.leadership.clone(),
+        }
+    }
+
+    fn succession(&self) -> Succession {
+        Succession {
+            context: self.context.clone(),
+            raft: self.raft.clone(),
+            peers: self.peers.clone(),
         }
     }
 
@@ -136,6 +152,7 @@ impl Tasks {
             leadership,
             leader_contact: self.context.leader_contact.clone(),
             candidacy: self.context.candidacy.clone(),
+            hold: self.context.leader_hold.clone(),
             timing: self.context.timing(),
             stop: self.stop.clone(),
         }
@@ -208,6 +225,22 @@ impl Tasks {
             groups,
             stop: self.stop.clone(),
         }
+    }
+}
+
+/// Sends the heartbeats that lease calls ask for.
+async fn extend_hold(raft: Raft, hold: Arc<LeaderHold>, mut stop: watch::Receiver<bool>) {
+    let work = async {
+        loop {
+            hold.heartbeat_wanted().await;
+            if raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        () = stopped(&mut stop) => {}
+        () = work => {}
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     apply::Raft,
     guard::Guard,
+    hold::FollowerHold,
     types::{Vote, clock_term, log_id},
 };
 use openraft::raft::VoteRequest;
@@ -23,8 +24,9 @@ pub(super) async fn raise_if_restored(raft: &Raft, guard: &Guard) -> Option<()> 
 
 /// Raises the term of a running member, whose cluster then elects a leader again. Returns the term of
 /// that election.
-pub(crate) async fn raise(raft: &Raft) -> Option<u64> {
+pub(crate) async fn raise(raft: &Raft, hold: &FollowerHold) -> Option<u64> {
     raise_to(raft, clock_term::now()).await?;
+    hold.ended().await;
     raft.trigger().elect(false).await.ok()?;
     Some(vote(raft).await?.leader_id.term)
 }

@@ -9,19 +9,23 @@ use crate::{
     },
     consensus::{CHANGES_MAX, ChangeRequest, Context, Engine, Inboxes, Setup},
     guard::{DataLocation, Guard, GuardParts},
+    hold::{FollowerHold, LeaderHold},
     housekeeping::{
         Disks, Housekeeper, PURGE_ENTRIES_MIN, Purge, Purger, RECLAIM_REQUESTS_MAX, ReclaimRequest,
         Retention, Rules,
     },
-    peer::{Candidacy, LagRule, LeaderContact, Peers, RecordingTransport},
+    peer::{
+        Candidacy, LagRule, LeaderContact, Peers, RecordingTransport, Suspicion, SuspicionParts,
+    },
     proposals::{BATCHES_MAX, Forwarded, ProposalQueues},
     space::Space,
     state::{Positions, Snapshots},
     status::FaultReporter,
-    types::{Identity, Leadership, RaftStatus, Timing},
+    types::{Identity, Leadership, RaftStatus, Timing, Vote},
     wal::{AppendWindow, LogStore},
 };
 use std::sync::Arc;
+use sternpost_storage::ReadHandle;
 use tokio::sync::{mpsc, watch};
 
 /// The maximum number of read groups that wait for a read index. A group is one batch of
@@ -137,25 +141,27 @@ fn context(
         space.clone(),
         observer,
     );
-    let transport = options.transport.clone();
-    let guard = Arc::new(Guard::new(GuardParts {
-        identity,
-        reads: reads.clone(),
-        log: log.clone(),
-        place: DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path),
-        faults: faults.clone(),
-        is_mixed: Box::new(move || transport.is_mixed()),
-    }));
-    options.transport.set_guard(Arc::downgrade(&guard));
-    let context = Context {
-        identity,
-        election_timeout: options.election_timeout,
+    let guard = guard(options, identity, &log, &reads, &faults);
+    let timing = Timing::new(options.election_timeout);
+    let parts = SuspicionParts {
+        hold: Arc::new(FollowerHold::new(
+            timing,
+            followed(&log, identity.member_id),
+        )),
+        leader_contact: Arc::new(LeaderContact::new(timing.leader_lost())),
+        candidacy: Arc::new(Candidacy::new(options.leader_preference)),
+        permit: guard.permit.clone(),
         disks: Disks {
             space,
             log: log.clone(),
             counters: counters.clone(),
             election_timeout: options.election_timeout,
         },
+    };
+    let context = Context {
+        identity,
+        election_timeout: options.election_timeout,
+        disks: parts.disks.clone(),
         counters,
         faults,
         log,
@@ -167,16 +173,45 @@ fn context(
         reads,
         completions: Arc::default(),
         forwarded: Arc::new(Forwarded::new(identity.member_id)),
-        leader_contact: Arc::new(LeaderContact::new(
-            Timing::new(options.election_timeout).leader_lost(),
-        )),
+        leader_contact: parts.leader_contact.clone(),
+        leader_hold: Arc::new(LeaderHold::new(identity.member_id, timing)),
+        follower_hold: parts.hold.clone(),
         reports: Arc::default(),
-        candidacy: Arc::new(Candidacy::new(options.leader_preference)),
+        candidacy: parts.candidacy.clone(),
+        suspicion: Arc::new(Suspicion::new(parts)),
         permit: guard.permit.clone(),
         guard,
         housekeeper_signal,
     };
     (context, wakes)
+}
+
+fn guard(
+    options: &NodeOptions,
+    identity: Identity,
+    log: &LogStore,
+    reads: &ReadHandle,
+    faults: &FaultReporter,
+) -> Arc<Guard> {
+    let transport = options.transport.clone();
+    let guard = Arc::new(Guard::new(GuardParts {
+        identity,
+        reads: reads.clone(),
+        log: log.clone(),
+        place: DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path),
+        faults: faults.clone(),
+        is_mixed: Box::new(move || transport.is_mixed()),
+    }));
+    options.transport.set_guard(Arc::downgrade(&guard));
+    guard
+}
+
+/// The leader that another member was when this one stopped.
+fn followed(log: &LogStore, member: u64) -> Option<Vote> {
+    let is_leaders = |vote: &Vote| vote.committed && vote.leader_id.term > 0;
+    log.marks()
+        .vote
+        .filter(|vote| is_leaders(vote) && vote.leader_id.voted_for != member)
 }
 
 fn apply_worker(context: &Context, state: OpenedState) -> ApplyWorker {
@@ -250,6 +285,7 @@ fn setup(
             observer: Arc::new(context.faults.clone()),
             reports: context.reports.clone(),
             candidacy: context.candidacy.clone(),
+            hold: context.leader_hold.clone(),
             guard: context.guard.clone(),
             lag,
             timing: context.timing(),

@@ -11,7 +11,7 @@ use crate::{
     housekeeping::{ReclaimRequest, Waiter},
     peer::{Endpoint, EndpointParts, PeerService},
     space::Space,
-    status::{disk_stays_full, now_us},
+    status::disk_stays_full,
     types::{
         Data, Identity, Leadership, MembershipError, ProposalGuard, ProposeError, ReadIndexError,
         Reply, TransferError, etcd_change::VIRTUAL_VOTER,
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::DecodeError;
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc};
 use sternpost_proto::internal::Command;
 use sternpost_storage::{Applied, Fault, ReadHandle};
 use tokio::{
@@ -108,6 +108,8 @@ impl RaftNode {
             window: context.window.clone(),
             faults: context.faults.clone(),
             leader_contact: context.leader_contact.clone(),
+            hold: context.follower_hold.clone(),
+            suspicion: context.suspicion.clone(),
             candidacy: context.candidacy.clone(),
             reports: context.reports.clone(),
             disks: context.disks.clone(),
@@ -196,14 +198,16 @@ impl RaftNode {
         outcome.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
-    /// Confirms with a quorum that this member is still the leader, and returns its term. Success
-    /// means that the decisions which this member made before the call, as the leader of that term,
-    /// are valid.
-    pub async fn confirm_leadership(&self) -> Result<u64, ReadIndexError> {
-        if !self.inner.context.counters.is_running() {
-            return Err(ReadIndexError::Stopped);
-        }
-        self.inner.lead.confirm().await
+    /// Whether this member was elected in `term`, and a quorum has promised to elect no other one for
+    /// now. It may then answer a lease call from memory. This call is cheap.
+    pub fn is_within_hold(&self, term: u64) -> bool {
+        self.inner.context.leader_hold.is_valid(term)
+    }
+
+    /// Waits until a quorum confirms that no other member led when this call began. Returns false once
+    /// this member has lost or given up `term`. The caller sets the deadline.
+    pub async fn confirm_hold(&self, term: u64) -> bool {
+        self.inner.context.leader_hold.confirm(term).await
     }
 
     /// Whether the cluster may have etcd members.
@@ -221,17 +225,6 @@ impl RaftNode {
     /// acknowledged a write that is not applied here.
     pub fn is_alone(&self) -> bool {
         self.inner.context.counters.is_sole_leader()
-    }
-
-    /// Whether a quorum has confirmed this leader within the last `time`. For an election timeout
-    /// after a confirmation, the leader can safely make a promise such as a lease renewal. Even if
-    /// the next leader never learns of the renewal, it honors it, because a new leader extends all
-    /// leases. This call is cheap.
-    pub fn is_confirmed_within(&self, time: Duration) -> bool {
-        let counters = &self.inner.context.counters;
-        let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let is_recent = |at_us| now_us().saturating_sub(at_us) < limit;
-        counters.is_sole_leader() || counters.confirmed_us().is_some_and(is_recent)
     }
 
     /// On a leader, no unapplied entry after this one of openraft's indexes grants or revokes the
@@ -295,7 +288,9 @@ impl RaftNode {
     /// returned. The node's status may still show the previous leadership.
     pub async fn raise_term(&self) -> u64 {
         // It fails only while the node stops.
-        term::raise(&self.inner.raft).await.unwrap_or(0)
+        term::raise(&self.inner.raft, &self.inner.context.follower_hold)
+            .await
+            .unwrap_or(0)
     }
 
     /// The half-open range of entries in the log, in openraft's indexes.

@@ -14,6 +14,8 @@ pub(crate) struct Candidacy {
     is_stopping: AtomicBool,
     /// The last term in which this member has stepped down.
     stepped_down: AtomicU64,
+    /// The last term for which this member has campaigned early.
+    early_term: AtomicU64,
     /// When a client last chose this member as the leader.
     chosen_at: Mutex<Option<Instant>>,
     /// The number of MoveLeader calls in progress on this member.
@@ -30,6 +32,7 @@ impl Candidacy {
             started: Instant::now(),
             is_stopping: AtomicBool::new(false),
             stepped_down: AtomicU64::new(0),
+            early_term: AtomicU64::new(0),
             chosen_at: Mutex::new(None),
             moves: AtomicUsize::new(0),
         }
@@ -49,7 +52,7 @@ impl Candidacy {
         let uptime = self.started.elapsed();
         pb::FollowerStatus {
             priority: self.preference.priority,
-            is_stopping: self.is_stopping.load(Relaxed),
+            is_stopping: self.is_withdrawn(),
             uptime_millis: u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX),
             applied,
             room: room.into(),
@@ -60,6 +63,19 @@ impl Candidacy {
     /// From now on, the status asks the leader to choose another successor.
     pub(crate) fn withdraw(&self) {
         self.is_stopping.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_stopping.load(Relaxed)
+    }
+
+    /// Records that the campaign for `term` is an early election, which openraft takes for a transfer.
+    pub(crate) fn campaign_early(&self, term: u64) {
+        self.early_term.store(term, Relaxed);
+    }
+
+    pub(crate) fn campaigns_early(&self, term: u64) -> bool {
+        self.early_term.load(Relaxed) == term
     }
 
     /// Records that this member has given up `term`, which openraft still leads.

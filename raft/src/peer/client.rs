@@ -6,9 +6,10 @@ use super::{
     dial::{Dial, PlainTcp, UrlChoice},
     errors::incoming,
     link::{CONNECTION_WINDOW, Links, MemberConnection, STREAM_WINDOW},
-    repeated::{Repeated, repeats},
+    repeated::Repeated,
     transport::{
-        Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Purpose, Route, Transport,
+        Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Presence, Purpose, Route,
+        Transport,
     },
 };
 use crate::{guard::Guard, types::Timing};
@@ -164,6 +165,10 @@ impl Transport for GrpcTransport {
         })
     }
 
+    fn probe(&self, caller: Caller) -> BoxFuture<'static, Presence> {
+        Box::pin(self.links.probe(caller))
+    }
+
     fn set_guard(&self, guard: Weak<Guard>) {
         *self.guard.lock() = guard;
     }
@@ -178,11 +183,11 @@ impl Transport for GrpcTransport {
             })
         };
         let others = [Purpose::Replication, Purpose::Proposals].map(connection);
-        Box::pin(
-            self.links
-                .clone()
-                .keep(connection(Purpose::Control), others),
-        )
+        let control = connection(Purpose::Control);
+        let (redial, keep) = (control.redial(), self.links.clone().keep(control, others));
+        Box::pin(async move {
+            tokio::join!(keep, redial);
+        })
     }
 }
 
@@ -236,15 +241,6 @@ where
     })
 }
 
-/// The answers of a call, and whether it accepts further requests.
-fn repeatable<T: Send + 'static>(
-    response: Result<Response<Streaming<T>>, Status>,
-) -> Result<(Incoming<'static, T>, bool), PeerError> {
-    let response = response?;
-    let repeats = repeats(&response);
-    Ok((incoming(response.into_inner()), repeats))
-}
-
 impl PeerChannel for GrpcChannel {
     fn append(
         &self,
@@ -258,7 +254,7 @@ impl PeerChannel for GrpcChannel {
     fn append_one(&self, request: pb::AppendRequest) -> Call<'_, pb::AppendResponse> {
         Box::pin(self.heartbeats.call(request, move |requests| {
             let (mut client, request) = (self.client.clone(), self.request(requests));
-            async move { repeatable(client.append_one(request).await) }
+            streaming(async move { client.append_one(request).await })
         }))
     }
 
@@ -266,6 +262,12 @@ impl PeerChannel for GrpcChannel {
         let mut client = self.client.clone();
         let request = self.request(request);
         unary(async move { client.vote(request).await })
+    }
+
+    fn leader_gone(&self, request: pb::LeaderGoneRequest) -> Call<'_, pb::LeaderGoneResponse> {
+        let mut client = self.client.clone();
+        let request = self.request(request);
+        unary(async move { client.leader_gone(request).await })
     }
 
     fn transfer_leader(
@@ -304,7 +306,7 @@ impl PeerChannel for GrpcChannel {
     fn read_index(&self, request: pb::ReadIndexRequest) -> Call<'_, pb::ReadIndexResponse> {
         Box::pin(self.read_indexes.call(request, move |requests| {
             let (mut client, request) = (self.client.clone(), self.request(requests));
-            async move { repeatable(client.read_index(request).await) }
+            streaming(async move { client.read_index(request).await })
         }))
     }
 

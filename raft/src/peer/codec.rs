@@ -129,16 +129,13 @@ impl Convert<pb::AppendResponse> for AppendResult<TypeConfig> {
 }
 
 impl Convert<pb::VoteRequest> for VoteRequest<TypeConfig> {
-    /// The caller has to set `pre_vote`, `etcd_term` and the `addressee_*` fields.
+    /// The caller has to set `pre_vote`, `is_early`, `etcd_term` and the `addressee_*` fields.
     fn to_message(&self) -> pb::VoteRequest {
         pb::VoteRequest {
             vote: Some(vote_to_message(&self.vote)),
             last: position(self.last_log_id.as_ref()),
-            pre_vote: false,
             leadership_transfer: self.leadership_transfer_from.is_some(),
-            addressee_has_run: false,
-            addressee_acknowledged: None,
-            etcd_term: 0,
+            ..pb::VoteRequest::default()
         }
     }
 

@@ -1,29 +1,33 @@
 //! The server side of the peer port, without the transport: shows each request to the guard, and
-//! passes it to openraft.
+//! passes it to openraft. `elections` has the calls that choose a leader.
+
+mod elections;
 
 use super::{
     backing::Backing,
     caller::{Caller, read_history},
     candidacy::Candidacy,
-    codec::{Convert, transfer_to_message},
+    codec::Convert,
     deferred_acks::{self, DeferrableAcks},
     leader_contact::LeaderContact,
     propose::{ProposalContext, Proposals},
     reach::reachable,
-    read_index::{current_vote, position_confirmed_by, read_position},
+    read_index::{position_confirmed_by, read_position},
     reports::Reports,
+    suspicion::{LeaderCall, Suspicion},
     transport::{Incoming, PeerError, Transport},
 };
 use crate::{
     apply::Raft,
     guard::{Guard, acknowledged},
+    hold::FollowerHold,
     housekeeping::Disks,
     state::Snapshots,
     status::{FaultReporter, NodeCounters},
     transfer::Receiver,
     types::{
         Acknowledged, Identity, Leadership, LogId, Observer as _, ReadIndexError, Timing,
-        TypeConfig, Vote,
+        TypeConfig,
         codec::{log_id_to_message, vote_from_message, vote_to_message},
     },
     wal::{AppendWindow, LogStore},
@@ -31,7 +35,7 @@ use crate::{
 use futures_util::{StreamExt as _, stream};
 use openraft::{
     RaftLogReader as _,
-    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendError},
 };
 use std::{io, path::Path, sync::Arc};
 use sternpost_proto::internal as pb;
@@ -61,6 +65,8 @@ pub(crate) struct EndpointParts {
     pub(crate) window: AppendWindow,
     pub(crate) faults: FaultReporter,
     pub(crate) leader_contact: Arc<LeaderContact>,
+    pub(crate) hold: Arc<FollowerHold>,
+    pub(crate) suspicion: Arc<Suspicion>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) disks: Disks,
@@ -76,14 +82,6 @@ impl EndpointParts {
             )))
         };
         self.disks.backlog_error().map_or(Ok(()), refused)
-    }
-
-    /// The vote of the leader of the term before `term`, if this member follows that leader or is
-    /// it. Only that leader can have asked a candidate to take over in `term`.
-    async fn leader_before(&self, term: u64) -> Result<Option<Vote>, PeerError> {
-        let own = current_vote(&self.raft).await.map_err(fatal)?;
-        let precedes = own.leader_id.term.checked_add(1) == Some(term);
-        Ok((own.committed && precedes).then_some(own))
     }
 
     /// Asks no other member if the caller's vote confirms this member's leadership. etcd members
@@ -114,6 +112,10 @@ fn invalid(error: io::Error) -> PeerError {
 
 fn fatal(error: impl std::fmt::Display) -> PeerError {
     PeerError::Broken(format!("this member is stopping: {error}"))
+}
+
+fn electing() -> PeerError {
+    PeerError::Unreachable("the member is electing another leader".into())
 }
 
 impl Endpoint {
@@ -159,6 +161,16 @@ impl Endpoint {
         self.parts.has_capacity()
     }
 
+    /// Begins a leader's stream of entries or heartbeats. Its end may mean that the leader has crashed.
+    pub(super) fn open_leaders_call(&self, caller: &Caller) -> Result<LeaderCall, PeerError> {
+        // Even a refused call shows that the leader runs.
+        let call = self.parts.suspicion.open_call(caller.from);
+        if self.parts.hold.is_closed_to(caller.from) {
+            return Err(electing());
+        }
+        Ok(call)
+    }
+
     /// Replicates entries. The stream ends at the first invalid request, or at the first response
     /// that reports anything other than a successful append.
     pub fn append(
@@ -167,11 +179,12 @@ impl Endpoint {
         requests: Incoming<'static, pb::AppendRequest>,
     ) -> Result<Incoming<'static, pb::AppendResponse>, PeerError> {
         self.admit_to_log(caller)?;
-        let caller = *caller;
+        let (caller, call) = (*caller, self.open_leaders_call(caller)?);
         let requests = self.once_cleared(requests);
         let may_wait = DeferrableAcks::default();
         let (asked, parts) = (may_wait.clone(), self.parts.clone());
         let requests = requests.scan(0, move |term, request| {
+            let _open = &call;
             let request = request.and_then(|request| {
                 let named = parts.guard.append(&caller, &request)?;
                 if std::mem::replace(term, named) != named {
@@ -230,7 +243,11 @@ impl Endpoint {
         self.admit_to_log(caller)?;
         let term = self.parts.guard.heartbeat(caller, &request).await?;
         self.heartbeat.notify_waiters();
+        let hold = request.hold;
         let request = AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
+        if !self.parts.hold.promise(request.vote, hold) {
+            return Err(electing());
+        }
         let first = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(first);
         let answer = self.parts.raft.append_entries(request).await;
@@ -251,66 +268,6 @@ impl Endpoint {
             status: Some(self.parts.candidacy.status(applied, room, has_no_waiters)),
             ..result.to_message()
         })
-    }
-
-    /// Handles a request for a vote or a pre-vote.
-    pub async fn vote(
-        &self,
-        caller: &Caller,
-        request: pb::VoteRequest,
-    ) -> Result<pb::VoteResponse, PeerError> {
-        self.admit_to_log(caller)?;
-        let (guard, has_heard_leader) =
-            (&self.parts.guard, self.parts.leader_contact.has_occurred());
-        let term = guard.vote(caller, &request, has_heard_leader).await?;
-        let pre_vote = request.pre_vote;
-        let is_transfer = request.leadership_transfer;
-        let mut request = VoteRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
-        if is_transfer {
-            request.leadership_transfer_from = self.parts.leader_before(term).await?;
-        }
-        let answer = if pre_vote {
-            // openraft would answer it before a vote that is being synced, which the next term voids.
-            let is_late = self.backing.is_voting();
-            let mut answer = self.parts.raft.pre_vote(request).await.map_err(fatal)?;
-            // A leader that has lost its quorum is unlikely to win, so it keeps no other candidate out.
-            let has_led = answer.vote.committed && answer.vote.leader_id.voted_for == caller.from;
-            answer.vote_granted = answer.vote_granted
-                && !is_late
-                && (has_led || self.backing.grant_pre_vote(caller.from, term));
-            answer
-        } else {
-            let _voting = self.backing.begin_vote();
-            let answer = self.parts.raft.vote(request).await.map_err(fatal)?;
-            if answer.vote_granted {
-                self.backing.back(caller.from, term);
-            }
-            answer
-        };
-        Ok(pb::VoteResponse {
-            etcd_term: guard.etcd_term(),
-            ..answer.to_message()
-        })
-    }
-
-    /// Handles the leader's request to take over leadership.
-    pub async fn transfer_leader(
-        &self,
-        caller: &Caller,
-        request: pb::TransferLeaderRequest,
-    ) -> Result<pb::TransferLeaderResponse, PeerError> {
-        self.admit_to_log(caller)?;
-        self.parts.guard.transfer(caller, &request).await?;
-        if !self.parts.counters.is_running() {
-            return Err(fatal("it can't take over the leadership"));
-        }
-        if !request.is_automatic {
-            self.parts.candidacy.note_chosen();
-        }
-        let request =
-            TransferLeaderRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
-        let answer = self.parts.raft.handle_transfer_leader(request).await;
-        Ok(transfer_to_message(&answer.map_err(fatal)?))
     }
 
     /// Calls the given members, and reports which of them have responded.

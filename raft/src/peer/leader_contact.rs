@@ -56,11 +56,16 @@ impl LeaderContact {
         self.last.load(Ordering::Acquire) != 0
     }
 
+    /// Whether the leader has sent a message within the last `time`.
+    pub(crate) fn is_within(&self, time: Duration) -> bool {
+        let last = self.last.load(Ordering::Acquire);
+        last != 0 && Duration::from_millis(self.now().saturating_sub(last)) <= time
+    }
+
     /// Whether the leader has sent a message recently.
     pub(crate) fn is_recent(&self) -> bool {
         let last = self.last.load(Ordering::Acquire);
-        let silence = Duration::from_millis(self.now().saturating_sub(last));
-        let is_recent = last != 0 && silence <= self.silence_max;
+        let is_recent = self.is_within(self.silence_max);
         if !is_recent {
             self.lost.store(true, Ordering::Release);
             // Check again: a message may have arrived just before `lost` was set.

@@ -11,7 +11,7 @@
 //!   and `read_index` answer requests from followers. `backing` limits pre-votes.
 //! - Encoding: `codec`, `caller`, `errors`.
 //! - `leader_contact`: when the leader last sent a message. `lag`: how far a member may lag before
-//!   it gets a snapshot.
+//!   it gets a snapshot. `suspicion`: whether the leader's process is gone.
 //! - For leadership transfers: `candidacy` is this member's status, `reports` has that of the
 //!   followers, and `reach` tells which members this one can call.
 //! - `recording`: tracks what the other members have acknowledged. `virtual_voter`: the extra voter
@@ -40,6 +40,7 @@ mod recording;
 mod repeated;
 mod reports;
 mod service;
+mod suspicion;
 mod transport;
 mod unanswered;
 mod virtual_voter;
@@ -55,6 +56,7 @@ pub(crate) use self::{
     read_index::{current_vote, read_position},
     recording::RecordingTransport,
     reports::Reports,
+    suspicion::{Evidence, Suspicion, SuspicionParts},
 };
 pub use self::{
     client::GrpcTransport,
@@ -63,8 +65,8 @@ pub use self::{
     link::MemberConnection,
     service::PeerService,
     transport::{
-        Call, Incoming, MESSAGE_BYTES_MAX, NoTransport, PeerChannel, PeerError, Purpose, Route,
-        Transport,
+        Call, Incoming, MESSAGE_BYTES_MAX, NoTransport, PeerChannel, PeerError, Presence, Purpose,
+        Route, Transport,
     },
 };
 pub use crate::guard::{Caller, Guard, Origin, PROTOCOL_MAX, PROTOCOL_MIN};

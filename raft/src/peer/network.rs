@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     guard::Guard,
+    hold::LeaderHold,
     state::SnapshotData,
     transfer::{SendError, SnapshotTransfer, export, send},
     types::{
@@ -61,6 +62,7 @@ pub(crate) struct Peers {
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) hold: Arc<LeaderHold>,
     pub(crate) guard: Arc<Guard>,
     /// How far members may lag behind.
     pub(crate) lag: LagRule,
@@ -228,8 +230,17 @@ impl Peer {
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
         let guard = &self.peers.guard;
+        let is_transfer = request.leadership_transfer_from.is_some();
+        let is_early = is_transfer
+            && self
+                .peers
+                .candidacy
+                .campaigns_early(request.vote.leader_id.term);
         let message = pb::VoteRequest {
             pre_vote,
+            is_early,
+            // Voters would obey it without waiting for their holds.
+            leadership_transfer: is_transfer && !is_early,
             etcd_term: guard.etcd_term(),
             addressee_has_run: self.has_run(),
             ..request.to_message()
@@ -261,6 +272,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         failpoint!("raftBeforeLeaderSend");
         let mut message = request.to_message();
         self.peers.guard.describe_leader(&mut message);
+        let offer = self.peers.hold.offer(self.id);
+        // etcd members keep the leader's lease, which is longer, and know no early elections.
+        message.hold = (!self.peers.transport.is_mixed()).then_some(pb::Hold {
+            micros: offer.micros,
+            leader_started_unix_nanos: self.peers.guard.started_unix_nanos,
+        });
         let asked_at = Instant::now();
         let term = request.vote.leader_id.term;
         let call = || match self.peers.candidacy.has_stepped_down(term) {
@@ -278,6 +295,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         if matches!(result, Err(AppendError::Conflict { .. })) && request.prev_log_id.is_none() {
             let text = "the peer reported a conflict before the first log entry";
             return Err(self.failure(&PeerError::Broken(text.into())));
+        }
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
+            self.peers.hold.note_promise(self.id, term, offer);
         }
         Ok(result)
     }
@@ -354,6 +374,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
+        // Every transfer passes here, also the one that openraft begins for a removed leader.
+        self.peers
+            .hold
+            .give_up(request.from_leader().leader_id.term);
         // openraft tells all voters about a transfer, but members accept the request only if they
         // are its target.
         if *request.to_node_id() != self.id {

@@ -6,7 +6,7 @@ use crate::{
     apply::Raft,
     space::Space,
     status::{NodeCounters, now_us},
-    types::{Data, Leadership},
+    types::{Data, Leadership, Timing},
     wal::{AppendWindow, LogStore, has_space_for},
 };
 use futures_util::{
@@ -46,6 +46,20 @@ pub(super) struct ProposalContext {
 }
 
 impl ProposalContext {
+    /// Whether this member leads `term`. Followers learn of a new leader before it has applied its
+    /// first entry, so it waits a moment. A refusal would cost them a longer pause.
+    async fn leads(&self, term: u64) -> bool {
+        let is_decided = |now: &Leadership| now.leads || now.term != term;
+        if !is_decided(&self.leadership.borrow()) {
+            let election = Duration::from_millis(self.raft.config().election_timeout_max);
+            let mut leadership = self.leadership.clone();
+            let decided = leadership.wait_for(is_decided);
+            let _ = Box::pin(tokio::time::timeout(Timing::new(election).tick(), decided)).await;
+        }
+        let now = *self.leadership.borrow();
+        now.leads && now.term == term
+    }
+
     /// Waits until openraft's lease is valid, for as long as a lease lasts.
     ///
     /// If a round trip takes more than half of the lease, the lease lapses between two answers to
@@ -147,8 +161,7 @@ async fn propose(
         let ids: Vec<u64> = batch.proposals.iter().map(|p| p.id).collect();
         ids.into_iter()
     };
-    let leadership = *context.leadership.borrow();
-    if !leadership.leads || leadership.term != batch.term {
+    if !context.leads(batch.term).await {
         return all(ids(&batch), ForwardedReason::NotLeader);
     }
     if context.counters.admit().is_err() {

@@ -27,6 +27,14 @@ pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>>
     from_state(raft, |state| *state.vote_ref()).await
 }
 
+/// Like [`current_vote`], with the last entry of the log.
+pub(super) async fn vote_and_last(raft: &Raft) -> Result<(Vote, Option<LogId>), Fatal<TypeConfig>> {
+    from_state(raft, |state| {
+        (*state.vote_ref(), state.log_ids.last().copied())
+    })
+    .await
+}
+
 /// Returns the read index if this member leads, and is a quorum together with `follower`, which had
 /// `vote` after its reads began.
 ///

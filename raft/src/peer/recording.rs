@@ -57,6 +57,10 @@ impl Transport for RecordingTransport {
     fn keep(&self, caller: Caller, urls: &[String]) -> BoxFuture<'static, ()> {
         self.transport.keep(caller, urls)
     }
+
+    fn is_mixed(&self) -> bool {
+        self.transport.is_mixed()
+    }
 }
 
 /// One member's acknowledgements.
@@ -187,6 +191,10 @@ impl PeerChannel for RecordingChannel {
             }
             Ok(answer)
         })
+    }
+
+    fn leader_gone(&self, request: pb::LeaderGoneRequest) -> Call<'_, pb::LeaderGoneResponse> {
+        self.channel.leader_gone(request)
     }
 
     fn transfer_leader(

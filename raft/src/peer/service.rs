@@ -74,9 +74,12 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendOneStream>, Status> {
-        self.admit_leader(&request)?;
+        let call = self
+            .endpoint
+            .open_leaders_call(&self.admit_leader(&request)?)?;
         let endpoint = self.endpoint.clone();
         let answer = move |caller, request| {
+            let _open = &call;
             let endpoint = endpoint.clone();
             async move { endpoint.append_one(&caller, request).await }
         };
@@ -89,6 +92,15 @@ impl Peer for PeerService {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let (caller, request) = self.open(request)?;
         let answer = self.endpoint.vote(&caller, request).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn leader_gone(
+        &self,
+        request: Request<pb::LeaderGoneRequest>,
+    ) -> Result<Response<pb::LeaderGoneResponse>, Status> {
+        let (caller, request) = self.open(request)?;
+        let answer = self.endpoint.leader_gone(&caller, request).await?;
         Ok(Response::new(answer))
     }
 

@@ -1,7 +1,10 @@
 //! The interface to other members: one channel for each member and purpose, the calls
 //! on it, and their errors.
 
-use crate::guard::{Caller, Guard};
+use crate::{
+    guard::{Caller, Guard},
+    hold::Leader,
+};
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use std::sync::{Arc, Weak};
 use sternpost_proto::internal as pb;
@@ -40,6 +43,28 @@ pub struct Route {
     pub purpose: Purpose,
 }
 
+/// What a probe finds at the address of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The member answers.
+    Answers {
+        /// When its process began.
+        started_unix_nanos: u64,
+    },
+    /// The connection is refused or closed, or reaches something else.
+    Closed,
+    /// The attempt says nothing about the member.
+    Unknown,
+}
+
+impl Presence {
+    /// Whether the process that has led still answers.
+    pub(crate) fn is_process(self, leader: Leader) -> bool {
+        let started_unix_nanos = leader.started_unix_nanos;
+        self == Self::Answers { started_unix_nanos }
+    }
+}
+
 /// Connects to other members.
 pub trait Transport: Send + Sync + 'static {
     /// Creates a channel to a member. It connects on first use, and reconnects as needed. Called on
@@ -50,6 +75,11 @@ pub trait Transport: Send + Sync + 'static {
     /// channels to the member reconnect to `urls`.
     fn keep(&self, _caller: Caller, _urls: &[String]) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
+    }
+
+    /// Finds out whether a process of the member `caller.to` runs. The caller sets the deadline.
+    fn probe(&self, _caller: Caller) -> BoxFuture<'static, Presence> {
+        Box::pin(std::future::ready(Presence::Unknown))
     }
 
     /// Makes all later calls name this member's history. A strong reference would keep the store open.
@@ -80,6 +110,12 @@ pub trait PeerChannel: Send + Sync + 'static {
 
     /// Requests a vote or a pre-vote.
     fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse>;
+
+    /// Asks the member whether it finds the leader gone. Channels of mixed clusters refuse this.
+    fn leader_gone(&self, _request: pb::LeaderGoneRequest) -> Call<'_, pb::LeaderGoneResponse> {
+        let error = PeerError::Refused("the member takes part in no early election".into());
+        Box::pin(std::future::ready(Err(error)))
+    }
 
     /// Asks the member to take over leadership.
     fn transfer_leader(

@@ -43,8 +43,6 @@ pub(crate) struct NodeCounters {
     sole_leader: AtomicBool,
     /// See [`NodeCounters::set_confirmed`]; 0 for never.
     confirmed_us: AtomicU64,
-    /// See [`NodeCounters::give_up_term`]; 0 for none.
-    given_up_term: AtomicU64,
     lease_entries: LeaseEntries,
     /// How many callers have disabled `sole_leader`. The lock is held while `sole_leader` changes.
     sole_blockers: Mutex<usize>,
@@ -191,17 +189,9 @@ impl NodeCounters {
         self.confirmed_us.store(at_us, Ordering::Release);
     }
 
-    /// Voids the confirmations of `term`. Must be called before a leadership transfer, because the
-    /// successor doesn't wait for an election timeout.
-    pub(crate) fn give_up_term(&self, term: u64) {
-        self.given_up_term.fetch_max(term, Ordering::AcqRel);
-    }
-
     /// When a quorum last confirmed this member as the leader of the current term.
     pub(crate) fn confirmed_us(&self) -> Option<u64> {
-        let counts = self.term.load(Ordering::Acquire) > self.given_up_term.load(Ordering::Acquire);
-        let at_us = self.confirmed_us.load(Ordering::Acquire);
-        (counts && at_us != 0).then_some(at_us)
+        Some(self.confirmed_us.load(Ordering::Acquire)).filter(|at_us| *at_us != 0)
     }
 
     /// Where the log last grants or revokes each lease.
@@ -270,12 +260,10 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_voids_the_confirmations_of_its_term() {
+    fn a_confirmation_counts_only_in_its_term() {
         let counters = NodeCounters::default();
         counters.set_term(1);
-        counters.give_up_term(1);
         counters.set_confirmed(5);
-        assert_eq!(counters.confirmed_us(), None);
         counters.set_term(2);
         assert_eq!(counters.confirmed_us(), None);
         counters.set_confirmed(6);

@@ -37,5 +37,5 @@ pub use self::{
 };
 pub(crate) use self::{
     leadership::RaftStatus,
-    timing::{DATA_SILENCE, Timing},
+    timing::{DATA_SILENCE, HOLD_MAX, Timing},
 };

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 // In percent of the election timeout.
+const HOLD: u32 = 5;
 const TICK: u32 = 10;
 const ASK_AGAIN: u32 = 20;
 const STARTUP_WAIT: u32 = 40;
@@ -18,6 +19,11 @@ const CONFIRMATION_AGE: u32 = 300;
 /// The first voter's turn begins this long after the lease, and each turn is random by as much.
 const TURN_MARGIN: u32 = 5;
 const TURNS: u32 = 90;
+
+/// A longer election timeout doesn't lengthen the shortest hold, which delays a failover.
+const SHORTEST_HOLD_MAX: Duration = Duration::from_millis(50);
+/// No hold is longer, so a restart with the default election timeout outlasts any.
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// etcd's followers campaign, and its leaders step down, after one to two election timeouts.
 const ETCD_EARLIEST: u32 = 100;
@@ -70,6 +76,16 @@ impl Timing {
     /// For this long after its leader's last message, a member neither votes nor campaigns.
     pub(crate) fn lease(self) -> Duration {
         self.percent(LEASE)
+    }
+
+    /// The hold for a member that answers quickly. Its fractions pace an early election.
+    pub(crate) fn shortest_hold(self) -> Duration {
+        self.percent(HOLD).min(SHORTEST_HOLD_MAX)
+    }
+
+    /// The hold for a member that answers slowly. Members that ignore holds keep the lease.
+    pub(crate) fn longest_hold(self) -> Duration {
+        self.lease().min(HOLD_MAX)
     }
 
     /// The further wait of the voter at `place` among `voters`. `random` is any number.

@@ -262,13 +262,9 @@ async fn leadership_is_transferred_on_request_and_at_shutdown() {
         with_timeout(cluster.leader_other_than(leader)).await,
         follower
     );
-    let term = with_timeout(cluster.node(follower).confirm_leadership()).await;
-    assert_eq!(term, Ok(cluster.node(follower).term()));
-    assert_eq!(
-        with_timeout(cluster.node(leader).confirm_leadership()).await,
-        Err(ReadIndexError::NoLeader)
-    );
-    let before = cluster.node(leader).term();
+    let before = cluster.node(follower).term();
+    assert!(with_timeout(cluster.node(follower).confirm_hold(before)).await);
+    assert!(!with_timeout(cluster.node(leader).confirm_hold(before - 1)).await);
     cluster.stop(follower).await;
     let next = with_timeout(cluster.leader_other_than(follower)).await;
     assert_eq!(

@@ -48,8 +48,8 @@ async fn a_proposal_bound_to_an_earlier_term_is_rejected() {
     cluster.stop_all().await;
 }
 
-/// A leader may make promises, such as lease renewals, for one election timeout after a quorum has
-/// confirmed its leadership. That period must end before another leader is elected.
+/// A leader may make promises, such as lease renewals, within the hold that a quorum has
+/// granted. That period must end before another leader is elected.
 #[tokio::test]
 async fn an_isolated_leader_is_unconfirmed_once_its_successor_is_elected() {
     let mut cluster = with_timeout(Cluster::start(3)).await;
@@ -58,11 +58,13 @@ async fn an_isolated_leader_is_unconfirmed_once_its_successor_is_elected() {
     with_timeout(node.propose(put(leader, "key", "v")))
         .await
         .unwrap();
-    assert!(node.is_confirmed_within(ELECTION));
+    let term = node.term();
+    assert!(with_timeout(node.confirm_hold(term)).await);
     cluster.links.isolate(leader);
     let next = with_timeout(cluster.leader_other_than(leader)).await;
-    assert!(!node.is_confirmed_within(ELECTION));
-    assert!(cluster.node(next).is_confirmed_within(ELECTION));
+    assert!(!node.is_within_hold(term));
+    let next = cluster.node(next);
+    assert!(with_timeout(next.confirm_hold(next.term())).await);
     cluster.links.heal();
     with_timeout(cluster.agree()).await;
     cluster.stop_all().await;

@@ -8,6 +8,7 @@ mod fake_peer;
 mod follower_reads;
 mod guard;
 mod harness;
+mod holds;
 mod leaders;
 mod membership;
 #[path = "../nodes/mod.rs"]

@@ -67,11 +67,15 @@ async fn a_forwarded_proposal_waits_while_the_lease_has_lapsed() {
     let caller = Caller::new(identity().cluster_id, 2, 1);
     let mut refusals = node.endpoint().propose(&caller, batches.boxed()).unwrap();
 
-    while !node.is_confirmed_within(ELECTION) {
+    let is_confirmed = || {
+        let mut followers = node.progress().members.into_values();
+        followers.any(|it| it.heard_ago.is_some_and(|ago| ago < ELECTION))
+    };
+    while !is_confirmed() {
         sleep(ELECTION / 100).await;
     }
     let unanswered = others.0.heartbeats.write().await;
-    while node.is_confirmed_within(ELECTION) {
+    while is_confirmed() {
         sleep(ELECTION / 100).await;
     }
     timeout(ELECTION / 20, refusals.next()).await.unwrap_err();

@@ -19,6 +19,8 @@ enum Fault {
     Halves,
     Ring,
     Clog,
+    /// Any set of members gets the evidence that another one has crashed.
+    FalseEvidence,
     Pause,
     /// The disk that holds one member's log accepts no writes for a while.
     StuckLog,
@@ -36,7 +38,7 @@ enum Fault {
     LoseVolumes,
 }
 
-const FAULTS: [Fault; 32] = [
+const FAULTS: [Fault; 35] = [
     Fault::Crash,
     Fault::Crash,
     Fault::CrashMost,
@@ -47,6 +49,9 @@ const FAULTS: [Fault; 32] = [
     Fault::Halves,
     Fault::Ring,
     Fault::Clog,
+    Fault::FalseEvidence,
+    Fault::FalseEvidence,
+    Fault::FalseEvidence,
     Fault::Pause,
     Fault::StuckLog,
     Fault::StuckState,
@@ -142,6 +147,7 @@ impl World {
                 self.net
                     .with(|inner| inner.clogs.insert((target, other), until));
             }
+            Fault::FalseEvidence => self.give_false_evidence(target, &ids),
             Fault::Pause => {
                 let until = later(self, 5_000_000);
                 if let Some(member) = self.members.get_mut(&target) {
@@ -168,6 +174,20 @@ impl World {
             Fault::Change => self.change_members(target),
             Fault::Copy => self.members.values_mut().for_each(Member::copy),
             Fault::Rollback => self.rollback(target),
+        }
+    }
+
+    fn give_false_evidence(&mut self, leader: u64, ids: &[u64]) {
+        let until = self.now + self.chance.between(10_000, 1_500_000);
+        for id in ids.iter().filter(|id| **id != leader) {
+            if self.chance.permille(800) {
+                self.net.with(|inner| inner.reject(leader, *id, until));
+            }
+            // The leader may not learn of its successor.
+            if self.chance.permille(300) {
+                self.net
+                    .with(|inner| inner.clogs.insert((*id, leader), until));
+            }
         }
     }
 

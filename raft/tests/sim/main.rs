@@ -20,6 +20,7 @@
 mod chance;
 mod churn;
 mod clients;
+mod failover;
 mod faults;
 #[path = "../support/forgetful.rs"]
 #[allow(dead_code)]
@@ -91,6 +92,15 @@ fn scenarios_keep_every_promise() {
     let seeds = sternpost_size::size(&[1][..], &[1, 2]);
     let runs = scenarios::ALL.iter();
     let runs = runs.flat_map(|scenario| run_all(seeds.iter().copied(), Some(scenario.name)));
+    let failed = runs.filter(|run| run.violation.is_some());
+    let reports: Vec<String> = failed.map(|run| run.report()).collect();
+    assert!(reports.is_empty(), "{}", reports.join("\n"));
+}
+
+#[test]
+fn failovers_keep_every_promise() {
+    let runs = failover::ALL.iter();
+    let runs = runs.flat_map(|it| run_all(sternpost_size::seeds("1-4", "1-50"), Some(it.name)));
     let failed = runs.filter(|run| run.violation.is_some());
     let reports: Vec<String> = failed.map(|run| run.report()).collect();
     assert!(reports.is_empty(), "{}", reports.join("\n"));

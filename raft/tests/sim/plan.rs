@@ -12,6 +12,8 @@ pub struct Plan {
     pub is_mixed: bool,
     /// The leader priorities of the members 1, 2 and so on. Further members have 0.
     pub priorities: &'static [i64],
+    /// Whether leaders get lease calls all the time, which keep their hold from ending.
+    pub has_lease_calls: bool,
     pub clients: usize,
     pub keys: u64,
     /// How long faults are injected.
@@ -44,6 +46,8 @@ pub struct Wire {
     pub twice: u64,
     /// The probability that a message breaks its stream.
     pub breaks: u64,
+    /// The probability that the end of a crashed member's stream is noticed late.
+    pub late_resets: u64,
 }
 
 /// The latency of the disks, in milliseconds.
@@ -83,6 +87,7 @@ impl Plan {
                 true => &[1, -1, 2, 0, 2, 3],
                 false => &[],
             },
+            has_lease_calls: seed.is_multiple_of(5),
             clients: chance.between(2, 6) as usize,
             keys: chance.between(1, 5),
             faults_for: chance.between(20, 60) * 1_000_000,
@@ -96,6 +101,7 @@ impl Plan {
                 lost: fault(chance, 120),
                 twice: fault(chance, 200),
                 breaks: fault(chance, 10),
+                late_resets: if seed.is_multiple_of(2) { 300 } else { 0 },
             },
             disk: Disk {
                 write_max: chance.pick(&[2, 10, 40]),
@@ -130,6 +136,7 @@ impl Plan {
                 lost: 0,
                 twice: 0,
                 breaks: 0,
+                late_resets: 0,
             },
             disk: Disk {
                 write_max: 10,

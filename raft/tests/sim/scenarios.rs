@@ -34,6 +34,7 @@ macro_rules! scenarios {
         &[$(Scenario { name: stringify!($script), priorities: &$priorities, script: $script }),*]
     };
 }
+pub(crate) use scenarios;
 
 pub static ALL: &[Scenario] = scenarios! {
     minority: [0; 5],
@@ -58,7 +59,10 @@ pub static ALL: &[Scenario] = scenarios! {
 };
 
 pub fn named(name: &str) -> &'static Scenario {
-    let found = ALL.iter().find(|scenario| scenario.name == name);
+    let found = ALL
+        .iter()
+        .chain(crate::failover::ALL)
+        .find(|scenario| scenario.name == name);
     found.expect("the scenario exists")
 }
 

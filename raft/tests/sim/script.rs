@@ -8,7 +8,7 @@ pub const SECOND: u64 = 1_000_000;
 
 impl World {
     /// The member that leads the latest term, and that term.
-    fn leading(&self) -> Option<(u64, u64)> {
+    pub fn leading(&self) -> Option<(u64, u64)> {
         let leaders = self.members.values().filter_map(|member| {
             let leadership = *member.node()?.leadership().borrow();
             leadership.leads.then_some((member.id, leadership.term))

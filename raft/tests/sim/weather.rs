@@ -36,6 +36,7 @@ impl Weather {
             lost: 0,
             twice: 0,
             breaks: 0,
+            late_resets: 0,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::{
     host,
     invariants::{
         Checked, acknowledged::Acknowledged, committed::Committed, completeness, digests::Digests,
-        durable, history::History, leaders::Leaders, linearizable::Linearizable, quorum,
+        durable, history::History, hold, leaders::Leaders, linearizable::Linearizable, quorum,
         revisions::Revisions, votes::Votes,
     },
     member::{Member, Members},
@@ -182,6 +182,7 @@ impl World {
             lost: 0,
             twice: 0,
             breaks: 0,
+            late_resets: 0,
         });
         self.is_calm = true;
         self.plan.crash_at_votes = 0;
@@ -362,6 +363,10 @@ impl World {
             if status.leads {
                 self.leaders.reported(member.id, status.term)?;
             }
+            if self.plan.has_lease_calls {
+                node.is_within_hold(status.term);
+            }
+            hold::check(member.id, node, &self.leaders)?;
         }
         Ok(())
     }

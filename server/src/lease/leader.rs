@@ -8,7 +8,6 @@
 use super::{Leases, clock::Renewal};
 use crate::error::ApiError;
 use std::sync::atomic::Ordering::SeqCst;
-use sternpost_proto::internal::{LeaseCheckpoints, LeaseRemaining, command::Verb};
 use sternpost_storage::LeaseId;
 use tokio::{
     sync::watch,
@@ -19,7 +18,7 @@ impl Leases {
     /// Like [`Self::renew_here`], but returns `None` instead of waiting or failing.
     pub(super) fn try_renew(&self, id: i64) -> Option<i64> {
         let term = self.loaded_term()?;
-        if !self.is_recently_confirmed() || !self.has_followed(self.last_entry(id)) {
+        if !self.is_within_hold(term) || !self.has_followed(self.last_entry(id)) {
             return None;
         }
         match self.countdown.renew(id, self.now_us()) {
@@ -56,7 +55,7 @@ impl Leases {
                 Renewal::Unknown | Renewal::Expired | Renewal::Checkpointing => {
                     next_change(followed, deadline).await?;
                 }
-                Renewal::Checkpointed => self.clear_checkpoint(id, term).await?,
+                Renewal::Checkpointed => self.clear_checkpoint(id, term, deadline).await?,
             }
         }
     }
@@ -86,12 +85,10 @@ impl Leases {
             .filter(|term| *term == self.term.load(SeqCst))
     }
 
-    /// Whether a quorum has confirmed this leader within the last election timeout. Those members
-    /// elect no other leader in that time. Even if they did, it would honor a renewal that succeeds
-    /// now, because a new leader extends all leases by one election timeout.
-    fn is_recently_confirmed(&self) -> bool {
-        let election_timeout = self.member.config.election_timeout;
-        self.member.node.is_confirmed_within(election_timeout)
+    /// Whether no other member can lead now. A later leader honors a renewal that succeeds now,
+    /// because it starts the countdown of each lease again.
+    fn is_within_hold(&self, term: u64) -> bool {
+        self.member.node.is_within_hold(term)
     }
 
     /// The raft index after which no entry grants or revokes this lease.
@@ -111,10 +108,8 @@ impl Leases {
             }
             next_change(followed, deadline).await?;
         };
-        match self.is_recently_confirmed() || self.is_confirmed(term, deadline).await {
-            true => Ok(term),
-            false => Err(ApiError::NotLeader),
-        }
+        let is_confirmed = self.is_within_hold(term) || self.is_confirmed(term, deadline).await;
+        is_confirmed.then_some(term).ok_or(ApiError::NotLeader)
     }
 
     /// Waits until the committed entries up to `index_max` are applied. If the disk hangs, the wait
@@ -154,28 +149,9 @@ impl Leases {
     async fn is_confirmed(&self, term: u64, deadline: Instant) -> bool {
         tokio::select! {
             biased;
-            confirmed = timeout_at(deadline, self.member.node.confirm_leadership()) => {
-                matches!(confirmed, Ok(Ok(confirmed)) if confirmed == term)
-            }
+            confirmed = timeout_at(deadline, self.member.node.confirm_hold(term)) => confirmed == Ok(true),
             () = self.member.leadership.lost(self.member.identity.member_id) => false,
         }
-    }
-
-    async fn clear_checkpoint(&self, id: i64, term: u64) -> Result<(), ApiError> {
-        let cleared = LeaseCheckpoints {
-            leases: vec![LeaseRemaining {
-                id,
-                remaining_secs: 0,
-            }],
-        };
-        let cleared = Verb::LeaseCheckpoints(cleared);
-        match self.proposer.propose_in_term(cleared, term).await {
-            Ok(outcome) => self.wait_followed(&outcome).await,
-            // The term ended before the proposal took effect.
-            Err(ApiError::TimeoutDueToLeaderFail) => return Err(ApiError::NotLeader),
-            Err(error) => return Err(error),
-        }
-        Ok(())
     }
 }
 

@@ -7,7 +7,9 @@
 //! entry is applied, the lease and its keys are gone on all members.
 //!
 //! `renew` handles keep-alives and time-to-live queries on any member, and `leader` answers them.
+//! `checkpoints` passes the remaining time of long leases to the next leader.
 
+mod checkpoints;
 mod clock;
 mod leader;
 mod renew;
@@ -21,8 +23,9 @@ use crate::{
     read::{ReadClass, Reader},
     write::propose::{Outcome, Proposer},
 };
+use checkpoints::{Clearings, checkpoint};
 use clock::Countdown;
-use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{
     collections::VecDeque,
     sync::{
@@ -31,11 +34,11 @@ use std::{
     },
     time::Duration,
 };
-use sternpost_proto::internal::{LeaseCheckpoints, LeaseRemaining, LeaseRevoke, command::Verb};
+use sternpost_proto::internal::{LeaseRevoke, command::Verb};
 use sternpost_raft::{ChangeItem, ChangeReader, Changes};
 use sternpost_storage::{LeaseInfo, ReadView, StateChange};
 use tokio::{
-    sync::watch,
+    sync::{Semaphore, watch},
     time::{Instant, MissedTickBehavior},
 };
 
@@ -48,17 +51,20 @@ const EXPIRIES_PER_TICK: usize = 1000;
 const REVOKES_MAX: usize = 64;
 /// The pause before a failed revocation is repeated, as in etcd.
 const REVOKE_RETRY_US: u64 = 3_000_000;
-/// The maximum number of leases in a checkpoint, as in etcd.
-const CHECKPOINT_BATCH: usize = 1000;
+/// How many renewals may wait in all streams together, beyond a few in each. Each needs about 2 KB.
+const RENEWALS_AHEAD_MAX: usize = 1024;
 
 /// The leases of a member. The countdown only runs while this member leads.
 pub struct Leases {
     /// State that all parts of the server share.
     pub member: Arc<Member>,
+    /// See [`RENEWALS_AHEAD_MAX`].
+    pub renewals_ahead: Arc<Semaphore>,
     reader: Arc<Reader>,
     proposer: Arc<Proposer>,
     leader_link: Arc<LeaderLink>,
     countdown: Countdown,
+    clearings: Clearings,
     /// The term for which all leases are loaded into the countdown; 0 for none.
     term: AtomicU64,
     /// The raft index up to which the countdown reflects lease changes. The channel also wakes
@@ -77,6 +83,8 @@ impl Leases {
         let config = &member.config;
         Self {
             countdown: Countdown::new(config.feature_gates.enabled("LeaseCheckpoint")),
+            clearings: Clearings::default(),
+            renewals_ahead: Arc::new(Semaphore::new(RENEWALS_AHEAD_MAX)),
             term: AtomicU64::new(0),
             followed: watch::Sender::new(0),
             started: Instant::now(),
@@ -138,7 +146,10 @@ impl Leases {
 /// Follows the node's feed of applied changes, loads all leases when this member becomes leader,
 /// and revokes expired leases. Ends when the node stops.
 pub async fn run(leases: Arc<Leases>) {
-    CountdownTask::new(leases).run().await;
+    tokio::select! {
+        () = CountdownTask::new(leases.clone()).run() => {}
+        () = checkpoints::clear_in_batches(&leases) => {}
+    }
 }
 
 fn applied_index(view: &ReadView) -> u64 {
@@ -308,11 +319,12 @@ impl CountdownTask {
             Some(_) => Vec::new(),
             None => leases
                 .countdown
-                .take_checkpoints(CHECKPOINT_BATCH, leases.now_us()),
+                .take_checkpoints(checkpoints::BATCH_MAX, leases.now_us()),
         };
         if !due.is_empty() {
+            let written = checkpoint(self.leases.clone(), due, term);
             self.in_flight
-                .push(Box::pin(checkpoint(self.leases.clone(), due, term)));
+                .push(Box::pin(written.map(|()| Done::Checkpoint)));
         }
         self.start_revokes();
     }
@@ -365,26 +377,4 @@ async fn revoke(leases: Arc<Leases>, id: i64, term: u64) -> Done {
         }
     }
     Done::Revoke
-}
-
-/// Writes the remaining time of these leases to the log, so that a new leader doesn't start with
-/// their full TTL. As with a revocation, the entry takes effect only if it is written in `term`.
-async fn checkpoint(leases: Arc<Leases>, due: Vec<(i64, i64)>, term: u64) -> Done {
-    let list = due
-        .iter()
-        .map(|&(id, remaining_secs)| LeaseRemaining { id, remaining_secs })
-        .collect();
-    let checkpoints = Verb::LeaseCheckpoints(LeaseCheckpoints { leases: list });
-    let result = leases.proposer.propose_in_term(checkpoints, term).await;
-    match result {
-        Ok(outcome) => leases.wait_followed(&outcome).await,
-        Err(error) => tracing::warn!(error = error.text(), "writing lease checkpoints failed"),
-    }
-    for (id, left_secs) in due {
-        leases
-            .countdown
-            .checkpoint_ended(id, left_secs, leases.now_us());
-    }
-    leases.wake_waiters();
-    Done::Checkpoint
 }

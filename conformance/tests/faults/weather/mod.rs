@@ -9,6 +9,7 @@
 
 mod cpu;
 mod draw;
+mod failover;
 mod history;
 mod load;
 mod proxy;

@@ -11,7 +11,7 @@ use sternpost_proto::etcdserverpb as pb;
 
 const MEMBERS: usize = 3;
 
-const PLAIN: Layout = Layout {
+pub const PLAIN: Layout = Layout {
     members: MEMBERS,
     has_tls: false,
     has_proxies: false,
@@ -19,7 +19,7 @@ const PLAIN: Layout = Layout {
     cpu: Cpu::Free,
 };
 
-const SERVICE_MESH: Layout = Layout {
+pub const SERVICE_MESH: Layout = Layout {
     has_tls: true,
     has_proxies: true,
     ..PLAIN
@@ -29,7 +29,7 @@ fn run(timeouts: Timeouts, scenario: impl FnOnce(&mut Site) + Send) {
     run_on(Layout { timeouts, ..PLAIN }, scenario);
 }
 
-fn run_on(layout: Layout, scenario: impl FnOnce(&mut Site) + Send) {
+pub fn run_on(layout: Layout, scenario: impl FnOnce(&mut Site) + Send) {
     let logs = tempfile::tempdir().expect("the temporary directory is writable");
     if site::is_supported() {
         site::run(Kind::Sternpost, layout, 0, logs.path(), scenario);
@@ -183,7 +183,7 @@ fn a_member_joins_through_a_closed_peer_port() {
     });
 }
 
-fn close_firewall(site: &Site, trouble: Trouble, nth: usize) {
+pub fn close_firewall(site: &Site, trouble: Trouble, nth: usize) {
     site.set_links(|from, to| Rule {
         refuses_dials: trouble.refuses_dial(nth, from, to),
         ..Rule::default()

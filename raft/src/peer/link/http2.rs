@@ -98,13 +98,14 @@ impl Http2 {
         self.tasks.0.cancel();
     }
 
-    /// Succeeds if the server is the member `caller.to` of the caller's cluster.
-    pub(super) fn identify(&self, caller: Caller) -> BoxFuture<'static, Result<(), Status>> {
+    /// Succeeds if the server is the member `caller.to` of the caller's cluster. Returns when its
+    /// process began.
+    pub(super) fn identify(&self, caller: Caller) -> BoxFuture<'static, Result<u64, Status>> {
         let connection = self.clone();
         let mut client = PeerClient::new(tower::service_fn(move |it| connection.clone().send(it)));
         let mut request = tonic::Request::new(MembersRequest::default());
         caller.write(request.metadata_mut());
-        Box::pin(async move { client.members(request).await.map(drop) })
+        Box::pin(async move { Ok(client.members(request).await?.get_ref().started_unix_nanos) })
     }
 
     pub(super) async fn send(

@@ -9,13 +9,14 @@ use super::{REDIAL_INTERVAL, http2::Http2, receipts::Watcher};
 use crate::{
     peer::{
         caller::Caller,
-        dial::{Dial, NEXT_URL_DELAY},
+        dial::{Dial, Dialled, NEXT_URL_DELAY},
+        transport::Presence,
     },
     types::Timing,
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -37,6 +38,8 @@ struct Addresses {
     urls: Vec<String>,
     announced: Vec<SocketAddr>,
     answered: Option<Target>,
+    /// The latest connection needed a callback, so a firewall may refuse all dials.
+    is_called_back: bool,
 }
 
 /// A URL, and the way to a socket for it.
@@ -123,6 +126,39 @@ impl Locator {
         Err(failure)
     }
 
+    /// Dials the target that has answered last. A proxy accepts the connection even if the member is
+    /// gone, so the server has to identify itself.
+    pub(super) async fn probe(&self) -> Presence {
+        let known = self.known.lock().clone();
+        let Some(target) = known.answered.filter(|_| !known.is_called_back) else {
+            return Presence::Unknown;
+        };
+        let socket = match self.open(&target).await {
+            Ok((socket, _)) => socket,
+            Err(error) if is_closed(&error) => return Presence::Closed,
+            Err(_) => return Presence::Unknown,
+        };
+        let identified = async {
+            Http2::start(socket, false)
+                .await?
+                .identify(self.caller)
+                .await
+        };
+        match identified.await {
+            Ok(started_unix_nanos) => Presence::Answers { started_unix_nanos },
+            Err(_) => Presence::Closed,
+        }
+    }
+
+    /// Makes one attempt without a callback, if the latest connection has needed one.
+    pub(super) async fn dial_if_called_back(&self) {
+        let is_called_back = self.known.lock().is_called_back;
+        if is_called_back && let Some(target) = self.targets().first() {
+            // Only its success is recorded.
+            let _ = tokio::time::timeout(self.timing.request(), self.attempt(target)).await;
+        }
+    }
+
     /// The targets in the order of preference. One may be listed twice.
     fn targets(&self) -> Vec<Target> {
         let known = self.known.lock().clone();
@@ -150,13 +186,18 @@ impl Locator {
         targets
     }
 
-    async fn attempt(&self, (url, via): &Target) -> Result<Http2, Status> {
+    async fn open(&self, (url, via): &Target) -> io::Result<Dialled> {
         let dialled = match *via {
             Via::Url => self.dial.dial_at(url, None),
             Via::Address(address) => self.dial.dial_at(url, Some(address)),
             Via::Callback => self.dial.called_back(url, self.caller.to),
         };
-        let (socket, reached) = dialled
+        dialled.await
+    }
+
+    async fn attempt(&self, target @ (url, via): &Target) -> Result<Http2, Status> {
+        let (socket, reached) = self
+            .open(target)
             .await
             .map_err(|it| Status::unavailable(it.to_string()))?;
         let is_resolved = match via {
@@ -176,10 +217,21 @@ impl Locator {
             connection = connection.watched(|it| watcher.run(it));
             connection.identify(self.caller).await?;
         }
-        if *via != Via::Callback {
-            self.known.lock().answered =
-                Some((url.clone(), reached.map_or(Via::Url, Via::Address)));
+        let mut known = self.known.lock();
+        known.is_called_back = *via == Via::Callback;
+        if !known.is_called_back {
+            known.answered = Some((url.clone(), reached.map_or(Via::Url, Via::Address)));
         }
         Ok(connection)
     }
+}
+
+/// Whether a host has refused or ended a connection. A timeout, a missing route, and errors of DNS or
+/// of certificates don't show that its process is gone.
+fn is_closed(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+    matches!(
+        error.kind(),
+        ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof
+    )
 }

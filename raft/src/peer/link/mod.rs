@@ -16,7 +16,7 @@ use super::{
     caller::Caller,
     dial::Dial,
     errors::REMOVED,
-    transport::{Purpose, Route},
+    transport::{Presence, Purpose, Route},
 };
 use crate::types::Timing;
 use futures_util::{
@@ -43,6 +43,9 @@ use tower::Service;
 /// The minimum time between two attempts to connect. It limits the handshakes with a member that
 /// keeps refusing.
 const REDIAL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a member is dialled although it has opened the connections itself.
+const REDIAL_AFTER_CALLBACK: Duration = Duration::from_secs(3);
 
 /// How often a standing connection is checked, or opened again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -106,6 +109,24 @@ impl Links {
         }
     }
 
+    /// Finds out whether a process of the member `caller.to` still runs. An open connection is asked
+    /// first, because a firewall may refuse only new ones.
+    pub(super) fn probe(&self, caller: Caller) -> impl Future<Output = Presence> + use<> {
+        let mut links = links_of(&self.0.lock(), caller).into_iter();
+        let control = links.find(|link| link.purpose == Purpose::Control);
+        async move {
+            let Some(control) = control else {
+                return Presence::Unknown;
+            };
+            if let Some(connection) = control.connection()
+                && let Ok(started_unix_nanos) = connection.identify(caller).await
+            {
+                return Presence::Answers { started_unix_nanos };
+            }
+            control.locator.probe().await
+        }
+    }
+
     /// Keeps connections to one member open, and closes all of them when the member is silent. Only
     /// `control` is checked, because on the others a check would queue behind data.
     pub(super) async fn keep(self, control: MemberConnection, others: [MemberConnection; 2]) {
@@ -138,6 +159,20 @@ fn links_of(all: &[Weak<Link>], caller: Caller) -> Vec<Arc<Link>> {
     links.filter(|it| it.locator.caller == caller).collect()
 }
 
+impl MemberConnection {
+    /// Keeps trying to dial a member that could be reached only by callback, so that its port counts as
+    /// evidence again once a firewall has been opened.
+    pub(super) fn redial(&self) -> impl Future<Output = ()> + use<> {
+        let locator = self.0.locator.clone();
+        async move {
+            loop {
+                sleep(REDIAL_AFTER_CALLBACK).await;
+                locator.dial_if_called_back().await;
+            }
+        }
+    }
+}
+
 impl Link {
     /// Returns the open connection, or an attempt that goes on even if the result is dropped.
     fn connect(&self) -> Connecting {
@@ -162,6 +197,11 @@ impl Link {
         self.runtime.spawn(attempt.clone());
         *latest = Some((attempt.clone(), pause.unwrap_or_else(Instant::now)));
         attempt
+    }
+
+    /// The result of the latest attempt to connect, which may have been closed since.
+    fn connection(&self) -> Option<Http2> {
+        self.latest.lock().as_ref()?.0.peek()?.clone().ok()
     }
 
     /// Makes the next call connect again, and returns the present connection.

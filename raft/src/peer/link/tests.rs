@@ -1,5 +1,5 @@
 use super::*;
-use crate::peer::{Connection, Dialled, GrpcTransport, PeerError, Transport as _};
+use crate::peer::{Connection, Dialled, GrpcTransport, PeerError, Presence, Transport as _};
 use futures_util::{StreamExt as _, stream::BoxStream};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::{collections::BTreeMap, convert::Infallible, io};
@@ -17,6 +17,9 @@ const FORCED: u16 = 9;
 struct Hosts {
     running: Arc<Mutex<BTreeMap<u16, (u64, Duration)>>>,
     dials: Arc<Mutex<usize>>,
+    /// Whether the member on port 1 makes callbacks.
+    calls_back: Arc<Mutex<bool>>,
+    dial_error: Arc<Mutex<Option<io::ErrorKind>>>,
     /// The number of the receipt for the beat of each number, if it gets one. Without this function,
     /// the members run an earlier release.
     receipts: Arc<Mutex<Option<Numbering>>>,
@@ -67,12 +70,25 @@ impl Dial for Hosts {
         url.parse().map(address).into_iter().collect()
     }
 
+    fn called_back<'a>(&'a self, url: &'a str, _: u64) -> BoxFuture<'a, io::Result<Dialled>> {
+        if !*self.calls_back.lock() {
+            return Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())));
+        }
+        let firewall = self.dial_error.lock().take();
+        let connected = self.dial_at(url, Some(address(1)));
+        *self.dial_error.lock() = firewall;
+        connected
+    }
+
     fn dial_at<'a>(
         &'a self,
         _: &'a str,
         at: Option<SocketAddr>,
     ) -> BoxFuture<'a, io::Result<Dialled>> {
         *self.dials.lock() += 1;
+        if let Some(kind) = *self.dial_error.lock() {
+            return Box::pin(std::future::ready(Err(kind.into())));
+        }
         let Some(port) = at.map(|it| it.port()) else {
             return Box::pin(std::future::pending());
         };
@@ -210,6 +226,55 @@ async fn a_connection_is_closed_only_if_its_receipts_stop_or_have_a_gap() {
             answer.err().map(|_| begun.elapsed().as_secs()),
             closed_after_secs
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_closed_port_or_another_server_shows_that_a_member_is_gone() {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, InvalidData, TimedOut, UnexpectedEof};
+    let (hosts, transport) = standing().await;
+    let started_unix_nanos = 0;
+    assert_eq!(
+        transport.probe(caller()).await,
+        Presence::Answers { started_unix_nanos }
+    );
+    *hosts.dial_error.lock() = Some(ConnectionRefused);
+    assert_ne!(
+        transport.probe(caller()).await,
+        Presence::Closed,
+        "a connection is open"
+    );
+    *hosts.dial_error.lock() = None;
+    hosts.running.lock().insert(1, (MEMBER + 1, Duration::ZERO));
+    assert_eq!(transport.probe(caller()).await, Presence::Closed);
+    for kind in [
+        ConnectionRefused,
+        UnexpectedEof,
+        TimedOut,
+        HostUnreachable,
+        InvalidData,
+    ] {
+        *hosts.dial_error.lock() = Some(kind);
+        let is_closed = transport.probe(caller()).await == Presence::Closed;
+        assert_eq!(
+            is_closed,
+            [ConnectionRefused, UnexpectedEof].contains(&kind)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_port_is_no_evidence_while_a_firewall_makes_callbacks_necessary() {
+    for (is_opened, expected) in [(false, Presence::Unknown), (true, Presence::Closed)] {
+        let (hosts, transport) = standing().await;
+        *hosts.dial_error.lock() = Some(io::ErrorKind::ConnectionRefused);
+        *hosts.calls_back.lock() = true;
+        assert_eq!(call(&transport, &["1"], Purpose::Snapshot).await, Ok(1));
+        hosts.dial_error.lock().take_if(|_| is_opened);
+        sleep(2 * REDIAL_AFTER_CALLBACK).await;
+        *hosts.dial_error.lock() = Some(io::ErrorKind::ConnectionRefused);
+        hosts.running.lock().insert(1, (MEMBER + 1, Duration::ZERO));
+        assert_eq!(transport.probe(caller()).await, expected);
     }
 }
 

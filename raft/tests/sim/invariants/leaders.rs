@@ -16,6 +16,11 @@ impl Leaders {
         }
     }
 
+    /// The latest term that has had a leader.
+    pub fn latest_term(&self) -> u64 {
+        self.0.last_key_value().map_or(0, |(term, _)| *term)
+    }
+
     /// Records a leader that a member has reported in its status.
     pub fn reported(&mut self, member: u64, term: u64) -> Checked {
         self.leads(member, term).map(drop)

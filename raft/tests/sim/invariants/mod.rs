@@ -7,6 +7,7 @@ pub mod completeness;
 pub mod digests;
 pub mod durable;
 pub mod history;
+pub mod hold;
 pub mod leaders;
 pub mod linearizable;
 pub mod merging;

@@ -4,6 +4,7 @@ use super::{Body, Content, Method, Net, Packet, Reading};
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
+    future::BoxFuture,
     stream::{self, BoxStream},
 };
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use prost::Message;
 use std::sync::{Arc, Weak};
 use sternpost_proto::internal as pb;
 use sternpost_raft::peer::{
-    Call, Caller, Guard, Incoming, PeerChannel, PeerError, Route, Transport,
+    Call, Caller, Guard, Incoming, PeerChannel, PeerError, Presence, Route, Transport,
 };
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
@@ -28,13 +29,37 @@ pub struct Wire {
     pub guard: Mutex<Weak<Guard>>,
 }
 
-impl Transport for Wire {
-    fn channel(&self, route: Route) -> Arc<dyn PeerChannel> {
-        Arc::new(Channel {
+impl Wire {
+    fn open(&self, caller: Caller) -> Channel {
+        Channel {
             net: self.net.clone(),
             incarnation: self.incarnation,
-            caller: route.caller,
+            caller,
             guard: self.guard.lock().clone(),
+        }
+    }
+}
+
+impl Transport for Wire {
+    fn channel(&self, route: Route) -> Arc<dyn PeerChannel> {
+        Arc::new(self.open(route.caller))
+    }
+
+    fn probe(&self, caller: Caller) -> BoxFuture<'static, Presence> {
+        let channel = self.open(caller);
+        let is_closed = self.net.with(|inner| {
+            inner.is_rejected((caller.to, caller.from))
+                || !inner.hosts.contains_key(&caller.to)
+                    && !inner.is_blocked((caller.from, caller.to))
+        });
+        Box::pin(async move {
+            if is_closed {
+                return Presence::Closed;
+            }
+            let answer = channel.members(pb::MembersRequest::default()).await;
+            answer.map_or(Presence::Closed, |it| Presence::Answers {
+                started_unix_nanos: it.started_unix_nanos,
+            })
         })
     }
 
@@ -222,6 +247,10 @@ impl PeerChannel for Channel {
 
     fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse> {
         self.unary(Method::Vote, &request)
+    }
+
+    fn leader_gone(&self, request: pb::LeaderGoneRequest) -> Call<'_, pb::LeaderGoneResponse> {
+        self.unary(Method::LeaderGone, &request)
     }
 
     fn transfer_leader(

@@ -35,6 +35,7 @@ pub enum Method {
     Append,
     AppendOne,
     Vote,
+    LeaderGone,
     TransferLeader,
     Reach,
     Propose,
@@ -154,6 +155,11 @@ pub struct Inner {
     pub cut: BTreeSet<(u64, u64)>,
     /// Links on which nothing passes until the given time.
     pub clogs: BTreeMap<(u64, u64), u64>,
+    /// The further delay of unary calls on a link.
+    pub slow: BTreeMap<(u64, u64), u64>,
+    /// Links whose streams are rejected and whose probes find a closed port, until the given time. That
+    /// is false evidence of a crash. Unary calls still pass, so a leader's hold goes on.
+    rejected: BTreeMap<(u64, u64), u64>,
     claims: Vec<Claim>,
     pub delivered: u64,
 }
@@ -179,6 +185,8 @@ impl Net {
             lives: BTreeMap::new(),
             cut: BTreeSet::new(),
             clogs: BTreeMap::new(),
+            slow: BTreeMap::new(),
+            rejected: BTreeMap::new(),
             claims: Vec::new(),
             delivered: 0,
         })))
@@ -208,23 +216,9 @@ impl Net {
         if let Some(host) = inner.hosts.remove(&member) {
             dropped.push(Box::new(host.endpoint));
         }
-        let of = |caller: &Caller| caller.from == member || caller.to == member;
-        let calls = inner
-            .reading
-            .iter()
-            .map(|(call, reading)| (*call, reading.caller));
-        let calls = calls.chain(
-            inner
-                .serving
-                .iter()
-                .map(|(call, (caller, _))| (*call, *caller)),
-        );
-        let calls: BTreeSet<u64> = calls
-            .filter(|(_, caller)| of(caller))
-            .map(|(call, _)| call)
-            .collect();
-        for call in calls {
-            let late = inner.chance.permille(300);
+        for call in inner.streams(|caller| caller.from == member || caller.to == member) {
+            let late_resets = inner.wire.late_resets;
+            let late = inner.chance.permille(late_resets);
             let after = inner
                 .chance
                 .between(1000, if late { STUCK_TIMEOUT } else { 20_000 });
@@ -249,6 +243,8 @@ impl Net {
         let mut inner = self.0.lock();
         inner.cut.clear();
         inner.clogs.clear();
+        inner.slow.clear();
+        inner.rejected.clear();
         inner.wire = wire;
     }
 
@@ -282,6 +278,35 @@ impl Inner {
         self.trace.note(self.now, event);
     }
 
+    /// Makes `leader` look crashed to `member` until the given time, by breaking its streams.
+    pub fn reject(&mut self, leader: u64, member: u64, until: u64) {
+        self.rejected.insert((leader, member), until);
+        self.reset(leader, member);
+    }
+
+    /// Breaks the streams that one member has opened to another.
+    pub fn reset(&mut self, from: u64, to: u64) {
+        for call in self.streams(|caller| (caller.from, caller.to) == (from, to)) {
+            self.schedule(self.now, Due::Break(call));
+        }
+    }
+
+    fn is_rejected(&self, link: (u64, u64)) -> bool {
+        self.rejected
+            .get(&link)
+            .is_some_and(|until| *until > self.now)
+    }
+
+    fn streams(&self, of: impl Fn(&Caller) -> bool) -> BTreeSet<u64> {
+        let reading = self.reading.iter().map(|(call, it)| (*call, it.caller));
+        let serving = self
+            .serving
+            .iter()
+            .map(|(call, (caller, _))| (*call, *caller));
+        let calls = reading.chain(serving).filter(|(_, caller)| of(caller));
+        calls.map(|(call, _)| call).collect()
+    }
+
     fn number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
@@ -309,7 +334,7 @@ impl Inner {
             if self.chance.permille(self.wire.lost) {
                 continue;
             }
-            let due = self.now + self.delay();
+            let due = self.now + self.delay() + self.slow.get(&packet.link()).unwrap_or(&0);
             self.schedule(due, Due::Packet(packet.clone()));
         }
     }
@@ -406,12 +431,12 @@ impl Inner {
                 None => self.handle_unreachable(caller, call),
             },
             Content::Open(method, history) => match self.hosts.get(&caller.to) {
-                Some(host) => {
+                Some(host) if !self.is_rejected((caller.from, caller.to)) => {
                     let (sender, receiver) = mpsc::unbounded_channel();
                     serve::stream(net.clone(), host, (caller, history), call, method, receiver);
                     self.serving.insert(call, (caller, sender));
                 }
-                None => {
+                _ => {
                     let gone = Err(PeerError::Unreachable("no process is listening".into()));
                     let content = Content::Accept(gone);
                     self.push(Packet {

@@ -64,6 +64,7 @@ async fn ask(endpoint: &Endpoint, caller: &Caller, method: Method, bytes: Bytes)
     match method {
         Method::AppendOne => encode(endpoint.append_one(caller, decode(bytes)?).await),
         Method::Vote => encode(endpoint.vote(caller, decode(bytes)?).await),
+        Method::LeaderGone => encode(endpoint.leader_gone(caller, decode(bytes)?).await),
         Method::TransferLeader => encode(endpoint.transfer_leader(caller, decode(bytes)?).await),
         Method::Reach => encode(endpoint.reach(caller, decode(bytes)?).await),
         Method::ReadIndex => encode(endpoint.read_index(caller, decode(bytes)?).await),

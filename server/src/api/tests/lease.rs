@@ -172,3 +172,42 @@ async fn restart_resets_lease_ttls() {
     assert_eq!(server.keep_alive(&[7]).await, [60]);
     server.stop().await;
 }
+
+/// The first renewal after a checkpoint is a write. One after the other, they would let a short lease
+/// on the same stream expire.
+#[tokio::test]
+async fn renewals_that_clear_checkpoints_share_entries_and_are_answered_in_order() {
+    const LONG: i64 = 300;
+    let mut server = TestServer::start().await;
+    let ttl = |id| if id <= LONG { 3600 } else { 60 };
+    for id in 1..=LONG + 1 {
+        let grant = pb::LeaseGrantRequest { id, ttl: ttl(id) };
+        server.lease.lease_grant(grant).await.unwrap();
+    }
+    let remaining_secs = 3000;
+    let leases = (1..=LONG).map(|id| internal::LeaseRemaining { id, remaining_secs });
+    let checkpoints = internal::command::Verb::LeaseCheckpoints(internal::LeaseCheckpoints {
+        leases: leases.collect(),
+    });
+    let services = server.services.clone();
+    let written = services
+        .proposer
+        .propose(&crate::actor::Actor::System, checkpoints);
+    services.leases.wait_followed(&written.await.unwrap()).await;
+
+    let before = server.member.node.status().applied_index;
+    let renewals = (1..=LONG + 1).map(|id| pb::LeaseKeepAliveRequest { id });
+    let answers = server.lease.lease_keep_alive(tokio_stream::iter(renewals));
+    let mut answers = answers.await.unwrap().into_inner();
+    for id in 1..=LONG + 1 {
+        let answer = answers.message().await.unwrap().unwrap();
+        assert_eq!((answer.id, answer.ttl), (id, ttl(id)));
+    }
+    assert_eq!(answers.message().await.unwrap(), None);
+    let entries = server.member.node.status().applied_index - before;
+    assert!(entries < LONG as u64 / 10, "{entries} entries");
+    let stored = server.member.node.reads().view().leases().unwrap();
+    assert!(stored.iter().all(|lease| lease.remaining_secs == 0));
+    drop(services);
+    server.stop().await;
+}
