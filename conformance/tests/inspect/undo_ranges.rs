@@ -8,6 +8,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{binaries, metrics};
+use sternpost_proto::etcdserverpb as pb;
 
 fn start(kind: Kind) -> Target {
     Plan::new(kind).without_fsync().start()
@@ -143,5 +144,41 @@ async fn a_key_that_is_deleted_again_between_two_steps_never_appears() {
         assert!(lines.last().unwrap().ends_with(" 5000 skipped"));
         assert!(undo.wait().unwrap().success());
         assert_eq!(txn(&client, Vec::new()).await, deleted);
+    }
+}
+
+#[tokio::test]
+async fn no_batch_begins_after_a_failure() {
+    let mut requests = Vec::new();
+    // Eight batches run at a time.
+    for batches in [8, 24] {
+        let target = start(Kind::Etcd);
+        let revision = lose(&target, (0..batches * 127).map(key)).await;
+        let alarm = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Activate.into(),
+            member_id: 1,
+            alarm: pb::AlarmType::Nospace.into(),
+        };
+        let mut client = target.client().await;
+        client.maintenance.alarm(alarm).await.unwrap();
+        let output = run(&target, &format!("undo {revision} --yes --debug"));
+        assert!(output.code == 1 && output.errors.contains("database space exceeded"));
+        requests.push(output.errors.matches("TxnRequest").count());
+    }
+    assert!(
+        requests[0] > 8 && requests[0] == requests[1],
+        "{requests:?}"
+    );
+}
+
+#[test]
+fn one_operation_for_each_transaction_is_enough() {
+    for kind in KINDS {
+        let target = Plan::new(kind).flag("--max-txn-ops=1").start();
+        ctl(&target, "put /a 1; put /b 2; put /c 3");
+        ctl(&target, "del --prefix /; put /b new");
+        let report = done(&target, "undo 5 --yes");
+        assert!(report.contains("skip (changed since)\t/b\n"), "{report}");
+        assert_eq!(ctl(&target, "get --prefix /"), "/a 1 /b new /c 3");
     }
 }

@@ -11,7 +11,10 @@ pub use tally::Tally;
 use crate::remote::{Endpoint, KeyError};
 use futures_util::{StreamExt as _, stream};
 use prost::bytes::Bytes;
-use std::{cell::RefCell, collections::HashSet};
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashSet,
+};
 use sternpost_proto::{
     etcdserverpb::{self as pb, compare, request_op::Request, response_op::Response},
     mvccpb::KeyValue,
@@ -96,7 +99,8 @@ impl<'a> Writer<'a> {
         self.failure.take().map_or(Ok(()), Err)
     }
 
-    /// Returns the outcomes in the order of `keys`, also if some requests fail.
+    /// Returns the outcomes in the order of `keys`, also if some requests fail. After a failure, no
+    /// further batch begins, because each might wait for its timeout.
     pub async fn write(&self, mut keys: &[PutBack]) -> Vec<Outcome> {
         let expects_empty = self.fills_a_gap(keys).await;
         let batches = std::iter::from_fn(|| {
@@ -108,11 +112,17 @@ impl<'a> Writer<'a> {
             let count = keys.iter().take(BATCH_KEYS).take_while(fits).count();
             keys.split_off(..count.max(1))
         });
+        let has_failed = Cell::new(false);
         let sent = stream::iter(batches).map(async |batch| {
-            if expects_empty && let Some(outcome) = self.send_if_empty(batch).await {
-                return vec![outcome; batch.len()];
-            }
-            self.send(batch).await
+            let outcomes = if has_failed.get() {
+                vec![Outcome::Unknown; batch.len()]
+            } else if expects_empty && let Some(outcome) = self.send_if_empty(batch).await {
+                vec![outcome; batch.len()]
+            } else {
+                self.send(batch).await
+            };
+            has_failed.update(|it| it || outcomes.contains(&Outcome::Unknown));
+            outcomes
         });
         sent.buffered(BATCHES_IN_FLIGHT).concat().await
     }
@@ -156,16 +166,8 @@ impl<'a> Writer<'a> {
     async fn send(&self, batch: &[PutBack]) -> Vec<Outcome> {
         let (mut open, mut outcomes) = (vec![batch], Vec::new());
         while let Some(part) = open.pop() {
-            let txn = pb::TxnRequest {
-                success: part.iter().map(|key| self.request(key)).collect(),
-                ..Default::default()
-            };
-            match (self.endpoint.txn(txn).await, part) {
-                (Ok(done), _) => {
-                    let revision = revision_of(&done);
-                    let answers = part.iter().zip(done.responses);
-                    outcomes.extend(answers.map(|(key, it)| outcome(key, it, revision)));
-                }
+            match (self.exchange(part).await, part) {
+                (Ok(done), _) => outcomes.extend(done),
                 (Err(KeyError::NoLease), [key]) if key.lease() != 0 => {
                     self.ended_leases.borrow_mut().insert(key.lease());
                     open.push(part);
@@ -186,16 +188,36 @@ impl<'a> Writer<'a> {
         outcomes
     }
 
-    /// A transaction that writes the key if it is as it was seen, and otherwise reads it.
-    fn request(&self, wish: &PutBack) -> pb::RequestOp {
-        let unchanged = is_last_changed_at(wish.key.clone(), Bytes::new(), wish.seen);
+    /// Sends one transaction. That of a single key is not nested, so it fits any `--max-txn-ops`.
+    async fn exchange(&self, wishes: &[PutBack]) -> Result<Vec<Outcome>, KeyError> {
+        if let [wish] = wishes {
+            let done = self.endpoint.txn(self.request(wish)).await?;
+            return Ok(vec![outcome(wish, revision_of(&done), done)]);
+        }
+        let nested = |wish| pb::RequestOp {
+            request: Some(Request::RequestTxn(self.request(wish))),
+        };
         let txn = pb::TxnRequest {
+            success: wishes.iter().map(nested).collect(),
+            ..Default::default()
+        };
+        let done = self.endpoint.txn(txn).await?;
+        let revision = revision_of(&done);
+        let answers = wishes.iter().zip(done.responses);
+        let outcomes = answers.map(|(wish, answer)| match answer.response {
+            Some(Response::ResponseTxn(txn)) => outcome(wish, revision, txn),
+            _ => Outcome::Changed(0),
+        });
+        Ok(outcomes.collect())
+    }
+
+    /// A transaction that writes the key if it is as it was seen, and otherwise reads it.
+    fn request(&self, wish: &PutBack) -> pb::TxnRequest {
+        let unchanged = is_last_changed_at(wish.key.clone(), Bytes::new(), wish.seen);
+        pb::TxnRequest {
             compare: vec![unchanged],
             success: Vec::from_iter(self.operation(wish)),
             failure: vec![read(wish)],
-        };
-        pb::RequestOp {
-            request: Some(Request::RequestTxn(txn)),
         }
     }
 
@@ -257,10 +279,7 @@ fn revision_of(done: &pb::TxnResponse) -> i64 {
     done.header.as_ref().map_or(0, |it| it.revision)
 }
 
-fn outcome(wish: &PutBack, answer: pb::ResponseOp, revision: i64) -> Outcome {
-    let Some(Response::ResponseTxn(mut txn)) = answer.response else {
-        return Outcome::Changed(0);
-    };
+fn outcome(wish: &PutBack, revision: i64, mut txn: pb::TxnResponse) -> Outcome {
     let current = match (
         txn.succeeded,
         txn.responses.pop().and_then(|it| it.response),

@@ -69,6 +69,7 @@ impl PutInto {
                     _ => report("create", wish, outcome)?,
                 }
             }
+            writer.check()?;
             for (wish, outcome) in existing.iter().zip(writer.write(&existing).await) {
                 report("replace", wish, outcome)?;
             }

@@ -45,6 +45,18 @@ impl<'a> Live<'a> {
         Ok(self.endpoint.txn(txn).await?.header.unwrap_or_default())
     }
 
+    /// The revision of the last compaction, or 0. Only a watch is told that.
+    pub async fn compact_revision(&self, keys: &Keys) -> anyhow::Result<i64> {
+        let mut changes = self.changes(keys, 1).await?;
+        let Err(error) = changes.read_to(1, |_| Ok(())).await else {
+            return Ok(0);
+        };
+        match error.downcast_ref() {
+            Some(KeyError::Compacted(Some(revision))) => Ok(*revision),
+            _ => Err(error),
+        }
+    }
+
     /// All changes from a revision on.
     pub async fn changes(&self, keys: &Keys, from: i64) -> Result<Changes, KeyError> {
         self.open(watch(keys, from)).await

@@ -101,6 +101,11 @@ impl Undo {
         );
         match runtime.block_on(Plan::of_live(live, keys, revision)) {
             Err(error) if matches!(error.downcast_ref(), Some(KeyError::Compacted(_))) => {
+                // Skipped revisions count as compacted too.
+                ensure!(
+                    revision <= runtime.block_on(live.compact_revision(keys))?,
+                    "a restore has skipped revision {revision}, so it changed nothing in this cluster: `history` lists the revisions that did"
+                );
                 if !self.archive.is_set() {
                     bail!("revision {revision} is compacted: name the backups with --url");
                 }
