@@ -89,7 +89,10 @@ impl RestorePlan {
             mut warnings,
             ..
         } = search;
-        let goal = goal.ok_or_else(|| anyhow!("{moment} is not archived, or lies in or behind a gap: choose a restorable state\n{timeline}"))?;
+        let Some(goal) = goal else {
+            let holders = others_with(repository, catalog, scope, timeline.id, moment).await;
+            return Err(not_found(moment, &timeline, &holders));
+        };
         let replaces = |it: &&Timeline| chosen.has_ended_before(it);
         if let Some(newer) = catalog
             .timelines
@@ -109,6 +112,50 @@ impl RestorePlan {
             warnings,
         })
     }
+}
+
+/// The error for a moment that `timeline` can't restore, but the `holders` can.
+fn not_found(moment: RestoreGoal, timeline: &Timeline, holders: &[&Timeline]) -> anyhow::Error {
+    let Some(first) = holders.first() else {
+        return anyhow!(
+            "{moment} is not archived, or lies in or behind a gap: choose a restorable state\n{timeline}"
+        );
+    };
+    let list = String::from_iter(holders.iter().map(|it| format!("\n{it}")));
+    anyhow!(
+        "{moment} is not in timeline {}, but in another one: choose that, as with --timeline {}{list}",
+        timeline.id,
+        first.id
+    )
+}
+
+/// The timelines other than `searched` that can restore `moment`, if that is a revision. A range also
+/// spans the revisions that a restore has skipped, so only a search shows that.
+async fn others_with<'a>(
+    repository: &Repository,
+    catalog: &'a Catalog,
+    scope: &Scope,
+    searched: u64,
+    moment: RestoreGoal,
+) -> Vec<&'a Timeline> {
+    let mut found = Vec::new();
+    if !matches!(moment, RestoreGoal::Revision(_)) {
+        return found;
+    }
+    for timeline in &catalog.timelines {
+        if timeline.id == searched || !scope.contains(timeline) {
+            continue;
+        }
+        let mut search = Search {
+            repository,
+            timeline: timeline.clone(),
+            warnings: Vec::new(),
+        };
+        if let Ok(Some(_)) = search.goal(moment, u64::MAX).await {
+            found.push(timeline);
+        }
+    }
+    found
 }
 
 /// The timeline in the lineage of `chosen` that contains a moment, and the highest index in that

@@ -237,6 +237,13 @@ impl Timeline {
         ranges
     }
 
+    /// The file with the newest state that can be restored, in any format.
+    #[must_use]
+    pub fn last_restorable(&self) -> Option<Name> {
+        let ends = self.restorable().into_iter().map(|it| it.last);
+        ends.max_by_key(|it| (it.revision, it.index))
+    }
+
     /// The file with the newest state; `None` if that state can't be restored.
     #[must_use]
     pub fn latest(&self) -> Option<Name> {

@@ -11,7 +11,8 @@ pub struct MemberFlags {
     /// Name of the new member [default: default]
     #[arg(long)]
     pub name: Option<String>,
-    /// Data directory to create; it must be empty or absent [default: NAME.etcd]
+    /// Data directory to create; it must be absent, be empty, or hold the former `member` directory
+    /// under another name [default: NAME.etcd]
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     pub data_dir: Option<String>,
     /// Directory for the raft log, to keep it outside the data directory

@@ -20,7 +20,7 @@ use anyhow::bail;
 use chrono::Utc;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use sternpost_backup::{Name, is_encrypted};
+use sternpost_backup::{Name, RestoreGoal, is_encrypted};
 use sternpost_config::{Config, names, urls_of};
 use sternpost_datadir::{
     bootstrap,
@@ -28,7 +28,7 @@ use sternpost_datadir::{
     snapshot::{self, Compactions, File},
 };
 use sternpost_proto::internal::DueJump;
-use sternpost_storage::{Importer, Restored};
+use sternpost_storage::{Importer, Restored, layout};
 
 /// Restore a member from a snapshot, or from all that is left of a cluster
 ///
@@ -90,9 +90,7 @@ impl Restore {
         let target = Target { config, bump };
         let archive = self.only_archive().map_err(Failure::work)?;
         let restored = match (archive, archive.and_then(|it| self.location(it))) {
-            (_, Some(url)) => self.moment.open(url, &self.identity).and_then(|source| {
-                target.restore_backup(Recovery::open(&source, self.moment.moment())?, url)
-            }),
+            (_, Some(url)) => self.restore_location(&target, url),
             _ if self.moment.moment().is_some()
                 || self.moment.is_set() && self.sources.len() == 1 =>
             {
@@ -105,6 +103,18 @@ impl Restore {
         };
         restored.map_err(Failure::work)?;
         Ok(String::new())
+    }
+
+    /// Restores from the backups alone.
+    fn restore_location(&self, target: &Target, url: &str) -> anyhow::Result<()> {
+        let (source, moment) = (self.moment.open(url, &self.identity)?, self.moment.moment());
+        if moment.is_none_or(|it| it == RestoreGoal::Latest)
+            && let Some(question) = source.report(url, &source.left_out())
+            && !target.is_automatic()
+        {
+            bail!(question);
+        }
+        target.restore_backup(Recovery::open(&source, moment)?, url)
     }
 
     /// The only argument, unless that is, or is meant to be, the directory of a member.
@@ -191,6 +201,9 @@ impl Target {
                 "the sources have no readable state: add the other members' directories, and the backups"
             ),
         };
+        if let Some(question) = &sources.rollback {
+            bail!("{question}");
+        }
         eprintln!("using {}", steps::describe(sources, newest));
         for older in sources
             .candidates
@@ -313,6 +326,12 @@ impl Target {
             None => {}
         }
         Ok(revision)
+    }
+
+    /// Whether a starting server runs this restore, so that no operator can answer a question.
+    fn is_automatic(&self) -> bool {
+        let staged = layout::staged_data(&layout::staged_restore(Path::new("")));
+        self.config.data_dir.ends_with(staged)
     }
 
     fn is_alone(&self) -> bool {

@@ -15,6 +15,7 @@ mod jump;
 mod operator;
 mod page;
 mod remains;
+mod replaced;
 mod restored;
 mod site;
 mod sources;

@@ -53,8 +53,12 @@ impl List {
             );
         }
         let mut backups: Vec<&Backup> = Vec::new();
+        let has_rollback = source.left_out().iter().any(|it| it.is_rolled_back);
         for timeline in timelines {
-            eprintln!("{timeline}\n  {}", standing(&source.catalog, timeline));
+            eprintln!(
+                "{timeline}\n  {}",
+                standing(&source.catalog, timeline, has_rollback)
+            );
             backups.extend(timeline.backups());
         }
         backups.retain(|it| source.scope.backup.is_none_or(|name| name == it.name));
@@ -64,10 +68,11 @@ impl List {
 }
 
 /// Whether a restore without flags uses the timeline, and whether a cluster still writes it.
-fn standing(catalog: &Catalog, timeline: &Timeline) -> String {
+fn standing(catalog: &Catalog, timeline: &Timeline, has_rollback: bool) -> String {
     let current = catalog.current(&Scope::default());
     let role = match (current.iter().any(|it| it.id == timeline.id), current.len()) {
         (false, _) => "replaced by a later timeline",
+        (true, 1) if has_rollback => "current, but after a rollback: a restore needs --timeline",
         (true, 1) => "current: the default of a restore",
         (true, _) => "current, like another timeline: a restore needs --timeline",
     };

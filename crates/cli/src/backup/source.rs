@@ -2,7 +2,7 @@
 
 use super::runtime;
 use sternpost_backup::{
-    Catalog, Keys, Location, Repository, RestoreGoal, RestorePlan, Scope, Timeline,
+    Catalog, Keys, LeftOut, Location, Repository, RestoreGoal, RestorePlan, Scope, Timeline,
 };
 use tokio::runtime::Runtime;
 
@@ -38,6 +38,30 @@ impl Backups {
             .timelines
             .iter()
             .filter(|it| self.scope.contains(it))
+    }
+
+    /// The replaced timelines with writes that the current ones may lack.
+    pub fn left_out(&self) -> Vec<LeftOut<'_>> {
+        let found = self.catalog.left_out(&self.repository, &self.scope);
+        self.runtime.block_on(found)
+    }
+
+    /// Prints which timelines a restore of the newest state leaves out. Returns the question to the
+    /// operator, if a rollback has lost the writes of one.
+    pub fn report(&self, url: &str, left_out: &[LeftOut<'_>]) -> Option<String> {
+        for LeftOut { timeline, last, .. } in left_out {
+            let (id, revision) = (timeline.id, last.revision);
+            eprintln!(
+                "warning: the replaced timeline {id} in {url} is left out, with its later writes up to revision {revision}: --timeline {id} selects it"
+            );
+        }
+        let lost = left_out.iter().filter(|it| it.is_rolled_back);
+        let lost = Vec::from_iter(lost.map(|it| it.timeline));
+        let all = self.catalog.current(&self.scope);
+        let list = String::from_iter(all.iter().chain(&lost).map(|it| format!("\n{it}")));
+        (!lost.is_empty()).then(|| format!(
+            "{url} has several histories, because a rollback of the cluster has lost archived writes: choose one with --timeline{list}"
+        ))
     }
 
     /// Finds the state to restore, and prints the warnings about it.

@@ -14,7 +14,7 @@ use sternpost_storage::{Importer, StorageOptions};
 
 /// Check that the backups and the archive can be restored
 ///
-/// Fails whenever `snapshot restore URL` would, for example if the location has several histories.
+/// Fails if the newest state can't be restored, or if the location has several current timelines.
 /// Restores each full backup of the timeline in the temporary directory (TMPDIR). Then replays the
 /// archived changes up to the next full backup, and checks that the result has the same hash
 /// (HashKV) as that backup. Lists the gaps between the restorable states.

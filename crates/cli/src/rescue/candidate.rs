@@ -126,8 +126,7 @@ impl Candidate {
         backups: &Backups,
         timeline: &Timeline,
     ) -> anyhow::Result<Option<Self>> {
-        let ends = timeline.restorable().into_iter().map(|it| it.last);
-        let Some(last) = ends.max_by_key(|it| (it.revision, it.index)) else {
+        let Some(last) = timeline.last_restorable() else {
             return Ok(None);
         };
         let terms = timeline.newest_history(&backups.repository, last);

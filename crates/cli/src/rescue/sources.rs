@@ -63,6 +63,8 @@ pub struct Sources {
     pub has_damage: bool,
     /// The highest revision in any source.
     pub known_revision: i64,
+    /// The question that a restore must ask, if a rollback has lost writes that no candidate has.
+    pub rollback: Option<String>,
     unreached: Vec<UnreachedLog>,
 }
 
@@ -83,6 +85,7 @@ impl Sources {
                 .add_data_dir(dir, wal, given)
                 .map_err(Failure::work)?;
         }
+        sources.add_replaced().map_err(Failure::work)?;
         sources.combine();
         sources.add_changes().map_err(Failure::work)?;
         Ok(sources)
@@ -151,6 +154,21 @@ impl Sources {
             eprintln!("warning: {url} has no restorable backup; name each snapshot file itself");
         }
         self.locations.push((url.to_owned(), backups));
+        Ok(())
+    }
+
+    /// Adds each replaced timeline that has later writes, if another source is on it. Reports the rest.
+    fn add_replaced(&mut self) -> anyhow::Result<()> {
+        let named = Vec::from_iter(self.candidates.iter().map(|it| it.history.timeline()));
+        for (nth, (url, backups)) in self.locations.iter().enumerate() {
+            let mut left_out = backups.left_out();
+            for it in left_out.extract_if(.., |it| named.contains(&it.timeline.id)) {
+                eprintln!("{}", it.timeline);
+                let candidate = Candidate::of_backups(url, nth, backups, it.timeline)?;
+                self.candidates.extend(candidate);
+            }
+            self.rollback = backups.report(url, &left_out).or(self.rollback.take());
+        }
         Ok(())
     }
 

@@ -109,20 +109,22 @@ impl World {
     /// A restore without flags returns the cluster's state, or asks for a choice.
     pub async fn check_latest(&mut self) {
         let mut restored = self.restore("").await;
-        if self.has_unrelated {
+        if self.has_unrelated || self.is_rolled_back {
             let refused = restored.expect_err("the restore guessed a history");
             let timeline = &self.history().timeline;
             assert!(
                 refused.contains("--timeline") && refused.contains(timeline),
                 "{refused}"
             );
-            self.check_drill_fails(&[]);
+            if self.has_unrelated {
+                self.check_drill_fails(&[]);
+            }
             restored = self.restore(&format!("--timeline {timeline}")).await;
         }
         assert_eq!(restored.as_ref(), Ok(self.state()));
     }
 
-    /// The drill fails, as it must whenever a restore with these flags does.
+    /// The drill fails, as it must if the current timeline is ambiguous or can't be restored.
     pub fn check_drill_fails(&self, flags: &[&str]) {
         let verify = ["backup", "verify", "--url", &self.url];
         BackupTool::default().fails(&[&verify, flags, &["--identity", &self.identity]].concat());

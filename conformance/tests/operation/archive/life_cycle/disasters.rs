@@ -58,6 +58,7 @@ impl World {
 
     /// Replaces the cluster by one with the same flags and no data, which is not running yet.
     fn lose_cluster(&mut self) {
+        self.is_rolled_back = false;
         self.cluster.kill_all();
         self.cluster = plan(self.members, &self.variables)
             .on(&self.addresses)
@@ -91,6 +92,7 @@ impl World {
         self.cluster.kill_all();
         self.cluster.restore_data(&copy);
         self.members = 1;
+        self.is_rolled_back = variables.is_empty();
         self.cluster
             .set_environment(0, [self.variables.clone(), variables].concat());
         self.start();

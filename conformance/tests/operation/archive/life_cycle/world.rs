@@ -39,6 +39,8 @@ pub struct World {
     pub histories: Vec<History>,
     /// Whether the location has histories without a common ancestor.
     pub has_unrelated: bool,
+    /// Whether the running cluster's timeline began with a rollback that no operator has chosen.
+    pub is_rolled_back: bool,
     pub has_clock_jumped: bool,
     pub restores: usize,
     /// The steps and commands so far, for the report of a failure.
@@ -89,6 +91,7 @@ impl World {
             manual: Vec::new(),
             histories: Vec::new(),
             has_unrelated: false,
+            is_rolled_back: false,
             has_clock_jumped: false,
             restores: 0,
             trace: Vec::new(),
