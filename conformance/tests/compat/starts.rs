@@ -5,7 +5,6 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use sternpost_conformance::gateway;
 use sternpost_conformance::modes;
 use sternpost_conformance::network::Network;
 use sternpost_conformance::size;
@@ -115,9 +114,8 @@ fn signals_change_how_much_is_logged() {
     assert!(!target.log_text().contains("\"level\":\"debug\""));
     send("-USR1");
     wait_for("\"log-level\":\"debug\"");
-    // An idle member has nothing to log.
-    let put = gateway::post(&target, "/v3/kv/put", r#"{"key":"aw=="}"#);
-    assert_eq!(put.status, 200);
+    // An idle member has nothing to log, but a connection without a request is worth a line.
+    std::net::TcpStream::connect(target.endpoint()).expect("the port is open");
     wait_for("\"level\":\"debug\"");
     send("-USR2");
     wait_for("\"log-level\":\"info\"");
