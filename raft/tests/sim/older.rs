@@ -114,9 +114,15 @@ impl World {
         });
     }
 
-    /// Whether a running voter lists other voters than the committed ones. With an uncommitted
-    /// removal, the others may have no quorum without the restored member.
+    /// Whether a running voter has other voters than the committed ones. With an uncommitted removal,
+    /// the others may have no quorum without the restored member.
     fn is_changing(&self, voters: &[u64]) -> bool {
+        // In a mixed cluster, a member stays listed until its removal is committed.
+        let uncommitted = self.committed.entries().len() as u64;
+        let has_change = |id: &u64| self.members[id].has_change_from(uncommitted);
+        if voters.iter().any(has_change) {
+            return true;
+        }
         let mut nodes = voters.iter().filter_map(|id| self.members[id].node());
         nodes.any(|node| {
             let listed = node.members().into_iter().filter(|it| it.is_voter);
