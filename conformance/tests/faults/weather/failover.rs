@@ -120,7 +120,7 @@ fn gaps(kind: Kind, layout: Layout, kills: usize) -> Vec<Duration> {
     let mut gaps: Vec<Duration> = all.iter().map(|it| it.gap).collect();
     gaps.sort_unstable();
     println!(
-        "{kind:?}, {} members, TLS {}, proxies {}: {kills} kills, gaps of {:.0?} to {:.0?}, median {:.0?}",
+        "{kind:?}, {} members, TLS {}, proxies {}: {kills} kills, gaps of {:.2?} to {:.2?}, median {:.2?}",
         layout.members,
         layout.has_tls,
         layout.has_proxies,
