@@ -115,6 +115,8 @@ pub enum Marker {
     RolledBack,
     /// The member was removed, or replaces itself.
     Retired,
+    /// A start has found another cluster in the place of this member's. The text says where.
+    Rival,
     /// A recovery with a raised revision is requested and not finished.
     Recover,
     /// Whether the last start had `--force-new-cluster`: `true` or `false`. It may be missing.
@@ -139,6 +141,7 @@ impl Marker {
             Self::OlderCopy => "acknowledged",
             Self::RolledBack => "rolled-back",
             Self::Retired => "retired",
+            Self::Rival => "rival",
             Self::Recover => "recover",
             Self::Forced => "forced",
             Self::PasswordReset => "password-reset",

@@ -6,7 +6,7 @@
 
 use super::Guard;
 use crate::types::clock_term;
-use sternpost_proto::internal::LogId;
+use sternpost_proto::internal::{LogId, MembersResponse};
 
 impl Guard {
     /// If this member was restored and has not served since, the term of that time.
@@ -15,6 +15,20 @@ impl Guard {
         let own = view.lineage().first().filter(|_| view.is_new_cluster())?;
         let unix_millis = u64::try_from(own.began_unix_millis).ok()?;
         (unix_millis > 0).then(|| clock_term::at(unix_millis))
+    }
+
+    /// Whether the answer is from a cluster without this member, whose log began with a restore after
+    /// this member's last leader was elected.
+    pub fn is_replaced_by(&self, answer: &MembersResponse) -> bool {
+        let own = self.parts.identity;
+        let mut listed = answer.members.iter().filter_map(|it| it.node.as_ref());
+        let is_listed =
+            answer.cluster_id == own.cluster_id && listed.any(|it| it.id == own.member_id);
+        let terms = answer.history.iter().flat_map(|it| &it.applied);
+        let first = terms.map(|it| it.term).find(|term| *term > 1);
+        let last = self.parts.log.marks().last.map(|it| it.leader_id.term);
+        let is_later = |(first, last): (u64, u64)| first > last.max(clock_term::MIN);
+        !is_listed && first.zip(last).is_some_and(is_later)
     }
 
     /// Whether the last leader of a log was elected before this member was restored. The restored

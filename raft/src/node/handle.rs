@@ -271,6 +271,17 @@ impl RaftNode {
         members.collect()
     }
 
+    /// The peer URLs of the other members in the last membership of the log.
+    pub async fn other_peer_urls(&self) -> Vec<String> {
+        let own = self.identity().member_id;
+        let urls = self.inner.raft.with_raft_state(move |state| {
+            let nodes = state.membership_state.effective().membership().nodes();
+            let others = nodes.filter(|(id, _)| **id != own);
+            others.flat_map(|(_, it)| it.peer_urls.clone()).collect()
+        });
+        urls.await.unwrap_or_default()
+    }
+
     /// Transfers leadership to the voter that a client has chosen, which then ignores priorities
     /// for a while. Waits until there is a new leader, but not longer than etcd's request timeout.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), TransferError> {

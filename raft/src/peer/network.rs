@@ -210,8 +210,8 @@ impl Peer {
                 member,
                 error = text,
                 "peer belongs to another cluster: start all members with the same --initial-cluster and \
-                 --initial-cluster-token, restore them all from the same snapshot if you use one, and restart the \
-                 misconfigured member with an empty data directory"
+                 --initial-cluster-token, restore them all from the same snapshot if you use one, and move the \
+                 data of the misconfigured member away"
             );
         } else {
             tracing::warn!(member, ?purpose, error = text, "peer does not respond");

@@ -32,12 +32,12 @@ use anyhow::anyhow;
 use join::AutoJoin;
 use signals::Signals;
 use sockets::{ListenerServices, Sockets};
-use start::{Decided, Starter};
+use start::{Decided, Start, Starter};
 use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
 use sternpost_auth::Tokens;
 use sternpost_autojoin::{Restart, Supervisor};
 use sternpost_config::{Config, ConfigMessage, EarlyExit, Loaded};
-use sternpost_datadir::bootstrap::{self, PresenceCheck};
+use sternpost_datadir::bootstrap::{self, PresenceCheck, RivalCheck};
 use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
@@ -237,11 +237,16 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     if let Some(supervisor) = &supervisor {
         role.readiness.get_or_init(|| supervisor.readiness.clone());
     }
+    let is_recovered = matches!(start, Start::Recovered);
+    let gates = Gates {
+        rivals: RivalCheck::new(&node, &config, &dir, &peers.grpc, is_recovered),
+        root_password,
+    };
     let ended = runtime()?.block_on(async {
         let signals = signals.map_or_else(|| Signals::new(config.log_level), Ok)?;
         let members = (peers.grpc, peers.callbacks);
         let services = Services::start(config, (node, mixed), metrics, role, tokens, members);
-        run_member(services, sockets, audit, supervisor, root_password, signals).await
+        run_member(services, sockets, audit, supervisor, gates, signals).await
     });
     drop((presence, dir));
     traces::stop();
@@ -328,17 +333,24 @@ async fn ended(
     }
 }
 
+/// What a member must pass before it serves clients.
+struct Gates {
+    rivals: RivalCheck,
+    root_password: Option<RootPassword>,
+}
+
 /// Waits until the member may serve clients.
 async fn prepare(
     services: &Arc<Services>,
     supervisor: Option<&Supervisor>,
-    root_password: Option<RootPassword>,
+    gates: Gates,
 ) -> io::Result<()> {
+    gates.rivals.run().await.map_err(io::Error::other)?;
     services.wait_published().await;
     if let Some(supervisor) = supervisor {
         supervisor.readiness.granted().await;
     }
-    if let Some(password) = root_password {
+    if let Some(password) = gates.root_password {
         password.enable_authentication(services).await;
         services.spawn(password.reconcile(services.clone()));
     }
@@ -354,7 +366,7 @@ async fn run_member(
     mut sockets: Sockets,
     audit: Option<Arc<Audit>>,
     supervisor: Option<Arc<Supervisor>>,
-    root_password: Option<RootPassword>,
+    gates: Gates,
     mut signals: Signals,
 ) -> io::Result<ExitReason> {
     let member = &services.member;
@@ -381,7 +393,7 @@ async fn run_member(
         transport.listen(listener, handlers.metrics.clone(), ListenerClass::Probes)?;
     }
     let why = tokio::select! {
-        prepared = prepare(&services, supervisor, root_password) => match prepared {
+        prepared = prepare(&services, supervisor, gates) => match prepared {
             Ok(()) => None,
             Err(why) => {
                 close(&services, transport, peers, None).await;

@@ -169,11 +169,16 @@ impl Starter<'_> {
             }
             Decision::AskMembers => {
                 let stored = state.survey.stored.clone().unwrap_or_default();
-                state.survey.others_run = Some(bootstrap::others_run(&stored, &self.peers.grpc));
+                let members = &self.peers.grpc;
+                state.survey.others_run = Some(if facts.force.is_some_and(|it| it.is_repeated) {
+                    bootstrap::others_run(&stored, members)
+                } else {
+                    bootstrap::others_are_better(&stored, &state.config, members)
+                });
             }
             Decision::IgnoreForce => {
                 tracing::warn!(
-                    "ignoring --force-new-cluster, because this member has no data, or the flag may be left over and other members run: remove the flag; to force the cluster again, stop the others, or start once without the flag"
+                    "ignoring --force-new-cluster, because this member has no data, or other members run: remove the flag, or stop the others and start again; if they have no quorum and no newer data, one start without the flag lets it act again"
                 );
                 state.config.force_new_cluster = false;
             }

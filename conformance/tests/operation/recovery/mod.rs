@@ -17,6 +17,7 @@ mod page;
 mod remains;
 mod replaced;
 mod restored;
+mod rivals;
 mod site;
 mod sources;
 mod starts;

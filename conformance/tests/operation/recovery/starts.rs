@@ -7,7 +7,7 @@ const FORCE: &str = "--force-new-cluster";
 const WAIT: &str = "--sternpost-if-backups-exist=wait";
 
 impl Site {
-    fn wait_logged(&self, nth: usize, text: &str) {
+    pub fn wait_logged(&self, nth: usize, text: &str) {
         poll(text, || self.hosts.log(nth).contains(text));
     }
 

@@ -18,7 +18,7 @@ use sternpost_storage::{
 const CACHE_BYTES: usize = 24 << 20;
 
 /// The markers that keep a member from simply starting, and what they mean.
-const OBSTACLES: [(Marker, &str); 4] = [
+const OBSTACLES: [(Marker, &str); 5] = [
     (
         Marker::OlderCopy,
         "lacks entries that its member had acknowledged",
@@ -26,6 +26,10 @@ const OBSTACLES: [(Marker, &str); 4] = [
     (
         Marker::Retired,
         "is retired: its member was removed or replaced",
+    ),
+    (
+        Marker::Rival,
+        "was stopped, because another cluster ran on its cluster's hosts",
     ),
     (
         Marker::Recover,

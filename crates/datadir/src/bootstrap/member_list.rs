@@ -1,5 +1,4 @@
-//! Fetches the member list from the members in `--initial-cluster`, before this member's raft node
-//! exists.
+//! Fetches the member list from the processes at some peer URLs, whatever their cluster.
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::time::Duration;
@@ -81,13 +80,8 @@ async fn fetch_one(
     url: &str,
     limit: Duration,
 ) -> Result<MembersResponse, PeerError> {
-    let channel = members.channel(Route {
-        caller: Caller::new(0, 0, 0),
-        urls: vec![url.to_owned()],
-        purpose: Purpose::Control,
-    });
     let answer = async {
-        match channel.members(MembersRequest::default()).await {
+        match ask(members, url).await {
             Err(error) => Err(members.explain(url, error).await),
             answer => answer,
         }
@@ -104,4 +98,28 @@ async fn fetch_one(
             Err(PeerError::TimedOut)
         }
     }
+}
+
+/// One call, without a time limit.
+pub async fn ask(members: &GrpcTransport, url: &str) -> Result<MembersResponse, PeerError> {
+    let channel = members.channel(Route {
+        caller: Caller::new(0, 0, 0),
+        urls: vec![url.to_owned()],
+        purpose: Purpose::Control,
+    });
+    channel.members(MembersRequest::default()).await
+}
+
+/// Whether more than half of the voters that `list` names are among those that have answered.
+pub fn has_quorum<'a>(
+    list: &MembersResponse,
+    answers: impl Iterator<Item = &'a MembersResponse> + Clone,
+) -> bool {
+    let voters = list.members.iter().filter(|it| !it.is_learner);
+    let voters = Vec::from_iter(voters.filter_map(|it| Some(it.node.as_ref()?.id)));
+    let has_answered = |id: &&u64| {
+        let mut answers = answers.clone();
+        answers.any(|it| (it.cluster_id, it.member_id) == (list.cluster_id, **id))
+    };
+    2 * voters.iter().filter(has_answered).count() > voters.len()
 }

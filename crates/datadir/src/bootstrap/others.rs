@@ -1,4 +1,4 @@
-//! Finds out whether the other members of a stopped member's cluster run.
+//! Finds out whether running members must keep `--force-new-cluster` from acting.
 
 use super::member_list;
 use crate::start::Stored;
@@ -7,7 +7,8 @@ use std::{
     slice, thread,
     time::{Duration, Instant},
 };
-use sternpost_config::Url;
+use sternpost_config::{Config, Url};
+use sternpost_proto::internal::MembersResponse;
 use sternpost_raft::peer::{GrpcTransport, PeerError};
 
 /// Members that boot together don't start in the same second.
@@ -15,7 +16,23 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The time limit of a call, and the pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks the other members for some seconds, or until one runs.
+/// For a flag that was just set: whether the other voters have a quorum, or one of them has a longer
+/// log. A copy at another peer URL takes nothing from them.
+pub fn others_are_better(stored: &Stored, config: &Config, transport: &GrpcTransport) -> bool {
+    let mut advertised = config.initial_advertise_peer_urls.iter();
+    if !advertised.any(|url| stored.own.contains(&url.to_string())) {
+        return false;
+    }
+    let (mut answers, _) = member_list::fetch_all(transport, &stored.others, INTERVAL);
+    answers.retain(|it| it.cluster_id == stored.cluster_id);
+    let own = Some((stored.last.term, stored.last.index));
+    let is_ahead = |it: &MembersResponse| it.last.map(|it| (it.term, it.index)) > own;
+    answers
+        .iter()
+        .any(|it| is_ahead(it) || member_list::has_quorum(it, answers.iter()))
+}
+
+/// For a flag that may be left over: asks the other members for some seconds, or until one runs.
 pub fn others_run(stored: &Stored, transport: &GrpcTransport) -> bool {
     let begun = Instant::now();
     while !stored.others.is_empty() && begun.elapsed() < PATIENCE {

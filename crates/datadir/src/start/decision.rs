@@ -48,6 +48,8 @@ pub enum Refusal {
     Restoring,
     /// The store lacks its log.
     LogIsMissing,
+    /// Another cluster has run on the hosts of this one, and the operator must choose.
+    Rival,
     /// `--sternpost-raise-revision` finds no data.
     NothingToRaise,
     /// etcd would have looked for an existing cluster.
@@ -64,6 +66,7 @@ pub fn decide(facts: &Facts) -> Decision {
         Data::Etcd => Decision::TakeOver,
         Data::StoreOnly => Decision::Refuse(Refusal::LogIsMissing),
         Data::None => without_data(facts),
+        _ if facts.has_rival => Decision::Refuse(Refusal::Rival),
         Data::Unused if facts.force.is_none() && facts.recovery.is_none() => Decision::GiveWay,
         Data::Unused | Data::Member => with_data(facts),
     }
@@ -109,8 +112,8 @@ fn with_data(facts: &Facts) -> Decision {
 
 fn forced(facts: &Facts, force: Force) -> Decision {
     match facts.others_run {
-        None if force.is_repeated => Decision::AskMembers,
-        Some(true) if force.is_repeated => Decision::IgnoreForce,
+        None if force.is_repeated || facts.has_other_voters => Decision::AskMembers,
+        Some(true) => Decision::IgnoreForce,
         _ if facts.is_retired && facts.membership == Membership::Automatic => Decision::Unretire,
         _ if force.raises.unwrap_or(facts.has_other_voters) => Decision::Recover,
         _ => Decision::Force,

@@ -14,6 +14,8 @@ pub struct Facts {
     pub has_unchecked_etcd_files: bool,
     /// The data is that of a removed or replaced member.
     pub is_retired: bool,
+    /// An earlier start has found another cluster on the hosts of this one.
+    pub has_rival: bool,
     /// `cluster recover` has restored a backup, which is not installed yet.
     pub has_recovered_backup: bool,
     /// A recovery has begun.
@@ -26,7 +28,7 @@ pub struct Facts {
     pub force: Option<Force>,
     /// The data lists other voters. Only known with `force` or `recovery`.
     pub has_other_voters: bool,
-    /// Whether another member runs; `None` until this start has asked.
+    /// Whether running members keep `force` from acting; `None` until this start has asked.
     pub others_run: Option<bool>,
     /// Whether backups show a cluster that isn't running; `None` until this start has looked.
     pub has_backups: Option<bool>,

@@ -4,7 +4,7 @@ use crate::{inventory::Inventory, snapshot::Keyless};
 use sternpost_process::descriptors;
 use sternpost_proto::internal::timeline::Cause;
 use sternpost_raft::IntactLog;
-use sternpost_storage::{ReadView, StorageOptions, offline::Replay};
+use sternpost_storage::{LogMark, ReadView, StorageOptions, offline::Replay};
 
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -13,6 +13,10 @@ const CACHE_BYTES: usize = 8 << 20;
 pub struct Stored {
     /// The cluster ID.
     pub cluster_id: u64,
+    /// The last entry.
+    pub last: LogMark,
+    /// The member's own peer URLs.
+    pub own: Vec<String>,
     /// Whether another member votes.
     pub has_other_voters: bool,
     /// The peer URLs of the other voters. The only voter has those of its learners.
@@ -41,8 +45,11 @@ impl Stored {
         } else {
             &voters
         };
+        let listed = view.members().iter().filter(|it| it.0.0 == own.member_id);
         Ok(Self {
             cluster_id: own.cluster_id,
+            last: view.applied().unwrap_or_default(),
+            own: listed.flat_map(|it| it.1.peer_urls.clone()).collect(),
             has_other_voters: !voters.is_empty(),
             others: others.iter().flat_map(|it| it.peer_urls.clone()).collect(),
             was_forced: view.lineage().iter().any(|it| it.cause() == Cause::Forced),

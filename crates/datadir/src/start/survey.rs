@@ -2,7 +2,7 @@
 
 use super::{BY_FLAG, Data, Facts, Force, Membership, Recovery, Refusal, Stored};
 use crate::{
-    bootstrap::default_identity,
+    bootstrap::{default_identity, rival_error},
     inventory::{Holding, Inventory, path_error, restoring_error},
 };
 use anyhow::anyhow;
@@ -61,6 +61,7 @@ impl Survey {
             is_restoring: layout::restoring(&config.data_dir).exists(),
             has_unchecked_etcd_files,
             is_retired: found.is_marked(Marker::Retired),
+            has_rival: found.is_marked(Marker::Rival),
             has_recovered_backup: layout::staged_member(&layout::recovered(&config.data_dir))
                 .exists(),
             recovery,
@@ -122,6 +123,10 @@ impl Refusal {
                 found.store.display(),
                 found.wal.display()
             ),
+            (Self::Rival, Ok(found)) => match read(&found, Marker::Rival) {
+                Ok(cause) => rival_error(&cause.unwrap_or_default(), &found.member),
+                Err(error) => error,
+            },
             (Self::NothingToRaise, _) => anyhow!(
                 "--sternpost-raise-revision: {dir} has no data; correct --data-dir, or run `sternpost snapshot restore`"
             ),

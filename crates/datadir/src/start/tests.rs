@@ -22,6 +22,7 @@ fn all_facts() -> Vec<Facts> {
         is_restoring: false,
         has_unchecked_etcd_files: false,
         is_retired: false,
+        has_rival: false,
         has_recovered_backup: false,
         recovery: None,
         membership: Membership::New,
@@ -60,6 +61,7 @@ fn all_facts() -> Vec<Facts> {
     });
     vary(&mut all, &BOTH, |it, value| it.is_retired = value);
     vary(&mut all, &BOTH, |it, value| it.has_recovered_backup = value);
+    vary(&mut all, &BOTH, |it, value| it.has_rival = value);
     vary(&mut all, &recoveries, |it, value| it.recovery = value);
     vary(&mut all, &memberships, |it, value| it.membership = value);
     vary(&mut all, &BOTH, |it, value| it.needs_discovery = value);
@@ -109,6 +111,7 @@ fn a_member_runs_only_on_its_own_complete_data() {
     assert_only_if(&[Decision::Run, Decision::Force, Decision::Recover], |it| {
         matches!(it.data, Data::Member | Data::Unused)
             && !it.is_restoring
+            && !it.has_rival
             && !it.has_unchecked_etcd_files
     });
     assert_only_if(&[Decision::Run], |it| {
@@ -122,9 +125,9 @@ fn members_are_removed_only_on_request_and_never_by_a_leftover_flag() {
         &[Decision::Force, Decision::Recover, Decision::Unretire],
         |it| match it.recovery {
             Some(recovery) => recovery == Recovery::ByCommand || !it.has_other_voters,
-            None => it
-                .force
-                .is_some_and(|force| !force.is_repeated || it.others_run == Some(false)),
+            None => it.force.is_some_and(|force| {
+                it.others_run == Some(false) || !(force.is_repeated || it.has_other_voters)
+            }),
         },
     );
 }

@@ -62,7 +62,7 @@ pub enum Disaster {
     DamagedFile { member: usize, place: usize },
     /// `place` selects a byte among the first records of the log's oldest file.
     DamagedLog { member: usize, place: usize },
-    /// An older copy is forced at its listed address. As in etcd, that removes the other members.
+    /// An older copy is forced at its listed address while the others are down, and removes them.
     ForcedInPlace { member: usize },
     /// The leader has a damaged file when another member needs a snapshot.
     DamagedLeader,

@@ -196,7 +196,10 @@ async fn force_in_place(site: &mut Site, member: usize) {
     steps::get(&site.cluster, witness, "any key").await;
     site.take_data(member);
     site.put_data(member, &copy);
+    site.cluster.kill_all();
     site.spawn_forced(member);
+    assert!(catches_up(site, member));
+    site.cluster.spawn(witness);
     site.cluster.wait_end(witness);
     site.cluster.kill_all();
     let disk = site.take_data(witness);
