@@ -18,7 +18,6 @@ async fn two_empty_members_neither_overwrite_nor_condemn_the_third() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: make conformance"]
 async fn two_empty_members_leave_data_from_etcd_alone() {
     let plan = Plan::new(Kind::Etcd, 3).flag("--sternpost-mixed-settle-time=1s");
     let mut cluster = plan.start();

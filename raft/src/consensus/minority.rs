@@ -22,7 +22,6 @@ pub(super) async fn stop_in_minority(raft: Raft, peers: Peers, mut stop: watch::
     let mut refused = peers.guard.foreign_leader.subscribe();
     let work = async {
         while refused.changed().await.is_ok() {
-            let leader = *refused.borrow_and_update();
             let stored = raft
                 .server_metrics()
                 .borrow_watched()
@@ -31,7 +30,7 @@ pub(super) async fn stop_in_minority(raft: Raft, peers: Peers, mut stop: watch::
             let membership = stored.membership();
             let others = membership.voter_ids();
             let others = others.filter(|id| *id != peers.identity.member_id);
-            let asked = others.map(|id| if_foreign(&peers, membership, id, leader));
+            let asked = others.map(|id| if_foreign(&peers, membership, id));
             let foreign: BTreeSet<u64> = join_all(asked).await.into_iter().flatten().collect();
             let lacks_quorum =
                 |voters: &BTreeSet<u64>| 2 * voters.difference(&foreign).count() <= voters.len();
@@ -49,11 +48,10 @@ pub(super) async fn stop_in_minority(raft: Raft, peers: Peers, mut stop: watch::
 }
 
 /// Returns the voter's ID if it answers, and has another history.
-async fn if_foreign(peers: &Peers, membership: &Membership, id: u64, leader: u64) -> Option<u64> {
+async fn if_foreign(peers: &Peers, membership: &Membership, id: u64) -> Option<u64> {
     let channel = peers.channel(id, &membership.get_node(&id)?.peer_urls, Purpose::Control);
     let answer = ask_until_answered(peers.timing, || channel.members(MembersRequest::default()));
     let answer = answer.await.ok()?;
     let is_ours = peers.guard.members_answer(&answer).ok()?;
-    // An earlier version names only its leader.
-    (!is_ours || answer.history.is_none() && answer.leader == leader).then_some(id)
+    (!is_ours).then_some(id)
 }

@@ -1,7 +1,7 @@
 //! The checks for each kind of message.
 
 use super::{
-    Caller, Guard, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, acknowledged, earlier_versions, history,
+    Caller, Guard, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, acknowledged, founding, history,
     takeover,
 };
 use crate::types::{
@@ -38,7 +38,7 @@ impl Guard {
         if caller.from == member_id {
             return Err(Refusal::OwnId(member_id));
         }
-        earlier_versions::admit(self, caller)?;
+        founding::admit(self, caller)?;
         if is_removed(&self.parts.reads, caller.from) {
             return Err(Refusal::Removed);
         }
@@ -67,7 +67,7 @@ impl Guard {
     /// The beginning of a leader's stream of entries, heartbeats or snapshot files.
     pub(crate) fn leaders_call(&self, caller: &Caller, theirs: &History) -> Checked {
         match self.call(caller, theirs) {
-            Ok(()) => earlier_versions::admit_leader(self, caller),
+            Ok(()) => founding::admit_leader(self, caller),
             Err(Refusal::OtherHistory { .. }) => Err(self.refuse_leader(caller.from)),
             refused => refused,
         }
@@ -274,7 +274,7 @@ impl Guard {
     /// Refuses a leader that has another history. That alone never stops this member, because the
     /// leader may be a copy.
     pub(crate) fn refuse_leader(&self, leader: u64) -> Refusal {
-        self.foreign_leader.send_replace(leader);
+        self.foreign_leader.send_replace(());
         self.other_history(leader)
     }
 

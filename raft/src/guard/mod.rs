@@ -10,13 +10,13 @@
 //! - `acknowledged`, `permit`, `older_copy`: whether this member has lost acknowledged data.
 //! - `takeover`: whether its data is older than etcd's. `restored`: whether another's is from before
 //!   a restore.
-//! - `earlier_versions`: the checks for members and data without the IDs of their terms.
+//! - `founding`: whether two logs began alike, which terms without IDs can't show.
 //!
 //! Only [`Guard::stop`] stops the member.
 
 pub(crate) mod acknowledged;
 mod caller;
-mod earlier_versions;
+mod founding;
 pub(crate) mod history;
 mod messages;
 mod older_copy;
@@ -31,7 +31,7 @@ pub(crate) use self::{
 };
 pub use self::{
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
-    earlier_versions::Origin,
+    founding::Origin,
 };
 
 use crate::{
@@ -62,9 +62,9 @@ pub struct Guard {
     pub(crate) permit: Arc<ConsensusPermit>,
     /// The last term and entry that each other member has acknowledged.
     pub(crate) acknowledged: Arc<Acknowledgements>,
-    /// The last leader that was refused for its history. `consensus::minority` finds out which side
-    /// has the quorum.
-    pub(crate) foreign_leader: watch::Sender<u64>,
+    /// Changes whenever a leader is refused for its history. `consensus::minority` finds out which
+    /// side has the quorum.
+    pub(crate) foreign_leader: watch::Sender<()>,
     /// Tells this process from others that have copies of its data.
     pub(crate) started_unix_nanos: u64,
     /// Notified once the marker of a rollback is set.
@@ -87,7 +87,7 @@ impl Guard {
             parts,
             permit: Arc::default(),
             acknowledged: Arc::default(),
-            foreign_leader: watch::Sender::new(0),
+            foreign_leader: watch::Sender::default(),
             started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64),
             rolled_back: Notify::new(),
             reported: Mutex::default(),
@@ -112,7 +112,7 @@ impl Guard {
 
     /// How this member's log began.
     pub fn origin(&self) -> Origin {
-        earlier_versions::origin(&self.parts)
+        founding::origin(&self.parts)
     }
 
     /// Whether this member has applied writes since its history has left `theirs`.

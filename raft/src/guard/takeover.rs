@@ -46,8 +46,7 @@ pub(super) fn compare(guard: &Guard, theirs: u64) -> Result<(), Refusal> {
 /// a quorum of outdated members can elect it without this member's vote.
 pub(super) fn admit_leader(guard: &Guard, request: &pb::AppendRequest) -> Result<(), Refusal> {
     let confirmed = request.confirmed_etcd_term;
-    // A leader that runs an earlier version names only its confirmed term.
-    let theirs = request.etcd_term.max(confirmed);
+    let theirs = request.etcd_term;
     if theirs == 0 {
         return Ok(());
     }

@@ -398,7 +398,7 @@ async fn a_lease_is_a_write_that_a_remover_may_lack() {
 }
 
 #[tokio::test]
-async fn callers_of_earlier_versions_are_told_apart_by_their_timelines() {
+async fn callers_without_term_ids_are_told_apart_by_their_timelines() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let timeline = |(id, cause): (u64, Cause)| pb::Timeline {

@@ -1,5 +1,5 @@
-//! The checks for members of earlier versions, and for the terms that they have led. Neither has the
-//! IDs that `history` compares.
+//! Tells clusters apart by how their logs began. `history` can't do that for data from etcd, whose
+//! terms have no IDs: a second cluster at term 1 would look like one that lags.
 //!
 //! As in etcd, the cluster ID is a hash of the flags. If two of three members start on empty disks
 //! while the third is down, they found a second cluster with the first one's IDs. So each call names
@@ -16,7 +16,7 @@ use sternpost_storage::{MemberId, ReadView};
 /// How a member's log began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The member runs an earlier version, or has forgotten that timeline.
+    /// The member has forgotten that timeline, or the call names none.
     Unknown,
     /// The member hasn't applied the entry that begins the timeline.
     Pending {
