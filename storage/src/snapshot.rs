@@ -197,44 +197,5 @@ pub fn checksum(
     }
 }
 
-/// Verifies a directory that was received from another member, before the store
-/// in it is opened. The directory must contain exactly the given files, with the given checksums.
-pub fn verify(
-    dir: &Path,
-    files: &[(SnapshotFile, u32)],
-    read: &mut dyn FnMut(usize) -> io::Result<()>,
-) -> Result<(), Fault> {
-    let invalid = |name: &str, detail: String| Fault::Corrupt {
-        place: dir.join(name).display().to_string(),
-        detail,
-    };
-    let plain: Vec<SnapshotFile> = files.iter().map(|(file, _)| file.clone()).collect();
-    check_files(&plain).map_err(|detail| invalid("", detail))?;
-    let entries = std::fs::read_dir(dir).map_err(|error| invalid("", error.to_string()))?;
-    for entry in entries {
-        let entry = entry.map_err(|error| invalid("", error.to_string()))?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let is_file = entry.file_type().is_ok_and(|kind| kind.is_file());
-        if !is_file || !plain.iter().any(|file| file.name == name) {
-            return Err(invalid(
-                &name,
-                "file is not part of the snapshot".to_owned(),
-            ));
-        }
-    }
-    for (file, crc) in files {
-        let found = checksum(&dir.join(&file.name), u64::MAX, read)
-            .map_err(|error| invalid(&file.name, error.to_string()))?;
-        if found != (file.bytes, *crc) {
-            let detail = format!(
-                "{} bytes with checksum {:08x}, expected {} with {crc:08x}",
-                found.0, found.1, file.bytes
-            );
-            return Err(invalid(&file.name, detail));
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests;

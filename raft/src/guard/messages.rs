@@ -1,8 +1,7 @@
 //! The checks for each kind of message.
 
 use super::{
-    Caller, Guard, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, acknowledged, founding, history,
-    takeover,
+    Caller, Guard, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, acknowledged, founding, history, takeover,
 };
 use crate::types::{
     Acknowledged, Identity, LogId,

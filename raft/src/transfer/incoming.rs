@@ -1,5 +1,5 @@
 //! Writes the files of a snapshot that is being received. They are kept if the transfer is
-//! interrupted, and verified as a whole before they are used. All functions here are blocking.
+//! interrupted, and each is verified once it is complete. All functions here are blocking.
 
 use crate::state::{ReceivedSnapshot, Slot};
 use std::{
@@ -222,14 +222,10 @@ impl IncomingState {
         }
         self.sync_last_file()?;
         failpoint!("snapBeforeVerify", io::Error::other);
-        let crcs = self.received.iter().map(|received| received.crc);
-        let files: Vec<_> = self.files.into_iter().zip(crcs).collect();
         self.slot.nothing_left();
         // From here on, the directory is removed if the verification fails.
         let received_snapshot = ReceivedSnapshot::new(self.dir, state, self.slot);
-        let advance = &mut |bytes| self.working.advance(bytes);
-        snapshot::verify(&received_snapshot.dir, &files, advance)
-            .and_then(|()| snapshot::prepare(&received_snapshot.dir, &received_snapshot.state))
+        snapshot::prepare(&received_snapshot.dir, &received_snapshot.state)
             .map_err(io::Error::other)?;
         Ok(received_snapshot)
     }

@@ -12,6 +12,8 @@ pub const HEADERS_MAX_BYTES: u32 = 64 << 10;
 pub struct Limits {
     /// Maximum number of concurrent HTTP/2 streams.
     pub streams_max: u32,
+    /// The largest payload of a frame that the other side may send.
+    pub frame_bytes_max: u32,
     /// Interval of HTTP/2 pings; `None` disables them.
     pub keepalive_interval: Option<Duration>,
     /// Time limit for the response to a ping.
@@ -29,6 +31,7 @@ impl Limits {
                 0 => u32::MAX,
                 streams => streams,
             },
+            frame_bytes_max: super::frame::PAYLOAD_MAX_BYTES as u32,
             keepalive_interval: Some(config.grpc_keepalive_interval)
                 .filter(|interval| !interval.is_zero() && !config.grpc_keepalive_timeout.is_zero()),
             keepalive_timeout: config.grpc_keepalive_timeout,

@@ -146,6 +146,10 @@ impl Transport {
     }
 }
 
+/// A member writes each frame with one system call. With its head, such a frame fills four TLS records,
+/// which is all that rustls takes at once.
+const PEER_FRAME_BYTES_MAX: u32 = (64 << 10) - 256;
+
 /// Listeners that are served on an existing runtime instead of the RPC threads.
 pub struct PeerListeners {
     acceptors: Vec<AcceptThread>,
@@ -158,6 +162,7 @@ impl PeerListeners {
     pub fn on(runtime: &Handle, mut limits: Limits) -> Self {
         // As in etcd, `--max-concurrent-streams` and `--grpc-keepalive-*` apply only to clients.
         (limits.streams_max, limits.keepalive_interval) = (u32::MAX, None);
+        limits.frame_bytes_max = PEER_FRAME_BYTES_MAX;
         let stopping = CancellationToken::new();
         Self {
             acceptors: Vec::new(),

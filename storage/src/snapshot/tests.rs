@@ -16,19 +16,12 @@ fn files(names: &[&str]) -> Vec<SnapshotFile> {
 }
 
 /// Copies a checkpoint file by file, like a transfer.
-fn received(from: &Path, checkpoint: &Checkpoint, to: &Path) -> Vec<(SnapshotFile, u32)> {
+fn receive(from: &Path, checkpoint: &Checkpoint, to: &Path) {
     std::fs::create_dir(to).unwrap();
-    let copy = |file: &SnapshotFile| {
-        std::fs::copy(from.join(&file.name), to.join(&file.name)).unwrap();
-        let found = checksum(&from.join(&file.name), u64::MAX, &mut |_| Ok(())).unwrap();
-        assert_eq!(found.0, file.bytes);
-        (file.clone(), found.1)
-    };
-    checkpoint.files.iter().map(copy).collect()
-}
-
-fn check(dir: &Path, files: &[(SnapshotFile, u32)]) -> Result<(), Fault> {
-    verify(dir, files, &mut |_| Ok(()))
+    for file in &checkpoint.files {
+        let bytes = std::fs::copy(from.join(&file.name), to.join(&file.name)).unwrap();
+        assert_eq!(bytes, file.bytes);
+    }
 }
 
 #[test]
@@ -69,8 +62,7 @@ fn a_copy_is_checked_marked_and_opened() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         let checkpoint = store.machine.flusher().checkpoint(&from).unwrap();
-        let files = received(&from, &checkpoint, &to);
-        check(&to, &files).unwrap();
+        receive(&from, &checkpoint, &to);
         prepare(&to, &checkpoint.state).unwrap();
         let copy = StateMachine::open(&options(&to)).unwrap();
         assert_eq!(copy.installed().unwrap(), Some(checkpoint.state.applied));
@@ -86,44 +78,11 @@ fn a_copy_that_differs_from_its_summary_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     let checkpoint = store.machine.flusher().checkpoint(&from).unwrap();
-    received(&from, &checkpoint, &to);
+    receive(&from, &checkpoint, &to);
     let mut announced = checkpoint.state;
     announced.applied.index += 1;
     let refused = prepare(&to, &announced).unwrap_err().to_string();
     assert!(refused.contains("expected"), "{refused}");
-}
-
-#[test]
-fn damaged_and_unexpected_files_are_detected() {
-    let mut store = Store::rocks();
-    store.put("key", "value");
-    let dir = tempfile::tempdir().unwrap();
-    let from = dir.path().join("from");
-    let checkpoint = store.machine.flusher().checkpoint(&from).unwrap();
-    for (number, victim) in checkpoint.files.iter().enumerate() {
-        let to = dir.path().join(format!("to-{number}"));
-        let files = received(&from, &checkpoint, &to);
-        check(&to, &files).unwrap();
-        let path = to.join(&victim.name);
-        let bytes = std::fs::read(&path).unwrap();
-        if let Some(last) = bytes.last() {
-            let mut flipped = bytes.clone();
-            *flipped.last_mut().unwrap() = last ^ 1;
-            std::fs::write(&path, flipped).unwrap();
-            assert!(check(&to, &files).is_err(), "{} flipped", victim.name);
-            std::fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
-            assert!(check(&to, &files).is_err(), "{} cut", victim.name);
-        }
-        std::fs::remove_file(&path).unwrap();
-        assert!(check(&to, &files).is_err(), "{} missing", victim.name);
-        std::fs::write(&path, &bytes).unwrap();
-        check(&to, &files).unwrap();
-        std::fs::write(to.join("000099.sst"), "").unwrap();
-        assert!(
-            check(&to, &files).is_err(),
-            "an extra file must be rejected"
-        );
-    }
 }
 
 #[test]

@@ -12,10 +12,7 @@ mod window_line;
 pub(super) use incoming::Bodies;
 pub(super) use keepalive::until_unresponsive;
 
-use super::{
-    frame::PAYLOAD_MAX_BYTES,
-    limits::{HEADERS_MAX_BYTES, Limits},
-};
+use super::limits::{HEADERS_MAX_BYTES, Limits};
 use crate::listener_service::ConnectionService;
 use bytes::Bytes;
 use h2::server::{Builder, Connection, Handshake};
@@ -67,7 +64,7 @@ pub(super) fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         .max_concurrent_streams(limits.streams_max)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_frame_size(PAYLOAD_MAX_BYTES as u32)
+        .max_frame_size(limits.frame_bytes_max)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADERS_MAX_BYTES)
         .max_pending_accept_reset_streams(RESETS_MAX)
