@@ -34,7 +34,7 @@ use crate::{
     options::{Compression, StorageOptions},
     read::ReadView,
     schema::{
-        self, Family, etcd,
+        Family, etcd,
         meta::{self, TakeoverTerms},
         rows::{Header, LogChange, LogRow, decode_log_key, log_key},
     },
@@ -223,7 +223,6 @@ impl Importer {
 
     fn put_auth(&mut self, key: &[u8], row: &[u8]) {
         self.auth.insert(key.to_vec());
-        self.writer.raise_format(schema::FORMAT_WITH_AUTH);
         let record = DigestRecord::Auth {
             key,
             row: Some(row),
@@ -296,7 +295,6 @@ impl Importer {
     /// Adds the row that a revision bump writes. It has no key, so it is stored only in the
     /// history.
     fn add_bump(&mut self, revision: Revision, row: &LogRow<'_>) {
-        self.writer.raise_format(schema::FORMAT_WITH_BUMP);
         let (from, to) = (self.revision(), revision.main);
         self.jumps.push(RevisionJump { from, to });
         self.last = Some(revision);

@@ -8,7 +8,7 @@ use crate::{
     event::StateChange,
     ids::LogMark,
     mvcc::{digest::DigestRecord, write_txn::WriteTxn},
-    schema::{self, meta},
+    schema::meta,
 };
 use bytes::Bytes;
 use prost::Message as _;
@@ -266,7 +266,6 @@ impl Edit<'_, '_> {
     }
 
     fn put_status(&mut self, status: AuthStatusRecord) {
-        self.txn.writer().raise_format(schema::FORMAT_WITH_AUTH);
         self.write(meta::AUTH, Some(&status.encode_to_vec()));
         self.store().status = status;
         self.txn.changed(StateChange::Auth);

@@ -8,7 +8,6 @@ use crate::{
     jumps,
     mvcc::{compaction, digest::DigestRecord, write_txn::WriteTxn},
     schema::{
-        FORMAT_WITH_BUMP,
         etcd::NUMBER_MAX,
         rows::{LogChange, LogRow},
     },
@@ -21,11 +20,9 @@ pub(super) fn raise(txn: &mut WriteTxn<'_>, raise: &RaiseRevision) -> Result<Res
     if ![0, from].contains(&raise.from) || to <= from || to > NUMBER_MAX {
         return Ok(Response::Empty);
     }
-    let writer = txn.writer();
-    writer.raise_format(FORMAT_WITH_BUMP);
     let row = LogRow {
         key: &[],
-        previous: jumps::last_row(writer)?,
+        previous: jumps::last_row(txn.writer())?,
         change: LogChange::Bump,
     };
     txn.log(Revision::new(to, 0), &row);

@@ -2,7 +2,6 @@ use super::*;
 use crate::{
     EntryPayload, Rejection,
     fixture::{Store, put_request},
-    schema,
 };
 use sternpost_proto::{
     etcdserverpb as pb,
@@ -49,24 +48,6 @@ fn enable(store: &mut Store) {
         }),
     );
     change(store, Change::Enabled(true));
-}
-
-fn format(store: &Store) -> Option<Vec<u8>> {
-    get_owned(store.view().snapshot(), Family::Meta, meta::FORMAT).unwrap()
-}
-
-/// If an older version that doesn't implement authentication could open the store, it would ignore
-/// the users and give everyone access.
-#[test]
-fn older_versions_refuse_a_store_with_users() {
-    for mut store in Store::both() {
-        store.put("a", "1");
-        let before = schema::FORMAT_WITHOUT_AUTH.to_be_bytes();
-        assert_eq!(format(&store).as_deref(), Some(&before[..]));
-        add_user(&mut store, "a");
-        let after = schema::FORMAT_WITH_AUTH.to_be_bytes();
-        assert_eq!(format(&store).as_deref(), Some(&after[..]));
-    }
 }
 
 #[test]

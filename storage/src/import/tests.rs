@@ -341,19 +341,6 @@ fn a_raised_store_equals_a_bumped_copy() {
 }
 
 #[test]
-fn older_versions_refuse_a_store_with_a_bumped_revision() {
-    use crate::{backend::get_owned, schema::Family};
-    let mut store = Store::memory();
-    store.put("a", "1");
-    let format = |store: &Store| {
-        let row = get_owned(store.view().snapshot(), Family::Meta, meta::FORMAT);
-        u32::from_be_bytes(row.unwrap().unwrap().try_into().unwrap())
-    };
-    assert_eq!(format(&copy(&store.view(), None)), 2);
-    assert_eq!(format(&copy(&store.view(), Some(1))), 4);
-}
-
-#[test]
 fn unordered_and_invalid_rows_are_rejected() {
     let mut store = Store::memory();
     store.put("a", "1");

@@ -39,8 +39,6 @@ pub(crate) struct Writer {
     pub leases: LeaseCount,
     /// Whether the row of the terms is outdated. It is large, so a batch writes it only once.
     pub has_unsaved_terms: bool,
-    /// The format version of the stored rows.
-    format: u32,
     /// Called when the disk is full.
     pub on_disk_full: DiskFullHandler,
     /// [`SPILL_BYTES`], except in tests. No result depends on it.
@@ -59,9 +57,8 @@ struct Spill {
 pub(crate) type DiskFullHandler = Box<dyn FnMut(&Fault) -> bool + Send>;
 
 impl Writer {
-    /// Loads the state that is kept in memory. Writes the format number if the
-    /// store is new, and raises it if the store has an older format. Rows in
-    /// the older format remain readable.
+    /// Loads the state that is kept in memory. Writes the format number if the store is new, or has
+    /// a lower one.
     pub(crate) fn open(backend: Arc<dyn Backend>) -> Result<Self, Fault> {
         let read = &*backend;
         let format = match get_owned(read, Family::Meta, meta::FORMAT)? {
@@ -71,7 +68,7 @@ impl Writer {
                 0
             }
         };
-        if format < schema::FORMAT_WITHOUT_AUTH {
+        if format < schema::FORMAT {
             write_format(read)?;
         }
         let state = match get_owned(read, Family::Meta, meta::STATE)? {
@@ -89,7 +86,6 @@ impl Writer {
             cluster,
             leases: LeaseCount::default(),
             has_unsaved_terms: false,
-            format: format.max(schema::FORMAT_WITHOUT_AUTH),
             on_disk_full: Box::new(|_| false),
             spill_bytes: SPILL_BYTES,
             spill: None,
@@ -159,15 +155,6 @@ impl Writer {
             jumps: &self.cluster.jumps.made,
             counts: None,
             page_counts: None,
-        }
-    }
-
-    /// Records that the store contains rows of this format. Sternpost versions
-    /// that don't support the format must no longer open the store.
-    pub(crate) fn raise_format(&mut self, format: u32) {
-        if self.format < format {
-            self.format = format;
-            self.overlay.put_meta(meta::FORMAT, &format.to_be_bytes());
         }
     }
 
@@ -254,8 +241,7 @@ fn check_empty(backend: &dyn Backend) -> Result<(), Fault> {
 
 fn write_format(backend: &dyn Backend) -> Result<(), Fault> {
     let mut batch = WriteBatch::default();
-    let format = schema::FORMAT_WITHOUT_AUTH.to_be_bytes();
-    batch.put(Family::Meta, meta::FORMAT, &format);
+    batch.put(Family::Meta, meta::FORMAT, &schema::FORMAT.to_be_bytes());
     backend.write(&batch)
 }
 
@@ -296,16 +282,15 @@ mod tests {
     }
 
     #[test]
-    fn the_format_number_is_written_only_when_it_increases() {
-        let mut writer = Writer::open(Arc::new(Memory::default())).unwrap();
-        for (format, writes) in [
-            (schema::FORMAT_WITH_BUMP, 1),
-            (schema::FORMAT_WITH_BUMP, 0),
-            (schema::FORMAT_WITH_AUTH, 0),
-        ] {
-            writer.raise_format(format);
-            assert_eq!(writer.overlay.changes().operations().count(), writes);
-            writer.write_out().unwrap();
+    fn a_lower_format_number_is_raised() {
+        for format in 1..schema::FORMAT {
+            let backend = Arc::new(Memory::default());
+            let mut batch = WriteBatch::default();
+            batch.put(Family::Meta, meta::FORMAT, &format.to_be_bytes());
+            backend.write(&batch).unwrap();
+            Writer::open(backend.clone()).unwrap();
+            let raised = get_owned(&*backend, Family::Meta, meta::FORMAT).unwrap();
+            assert_eq!(raised.unwrap(), schema::FORMAT.to_be_bytes());
         }
     }
 }

@@ -20,20 +20,8 @@ pub(crate) mod varint;
 use crate::error::Fault;
 use std::fmt::Write as _;
 
-/// The newest format that this version supports.
-pub(crate) const FORMAT: u32 = FORMAT_WITH_BUMP;
-
-/// The format of a store that has never had users or roles. It differs from format 1 in that large
-/// values are no longer stored in `cur`.
-pub(crate) const FORMAT_WITHOUT_AUTH: u32 = 2;
-
-/// The format that a store gets when its first user or role is added. A Sternpost version without
-/// authentication would give everyone access, so it must not open such a store.
-pub(crate) const FORMAT_WITH_AUTH: u32 = 3;
-
-/// The format that a store gets once its history contains a row without a key. A restore with
-/// `--bump-revision` writes such a row.
-pub(crate) const FORMAT_WITH_BUMP: u32 = 4;
+/// The format that the store is written in. The rows of lower formats are valid in this one too.
+pub(crate) const FORMAT: u32 = 4;
 
 /// A column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
