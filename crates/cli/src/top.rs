@@ -126,9 +126,7 @@ impl Top {
         }
         for name in &traffic.silent_members {
             let name = escape(name.as_bytes());
-            text += &format!(
-                "\nThe calls to {name} are missing: it is down, or runs etcd or version 0.1.\n"
-            );
+            text += &format!("\nThe calls to {name} are missing: it is down, or runs etcd.\n");
         }
         text
     }

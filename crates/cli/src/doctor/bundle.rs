@@ -3,7 +3,7 @@
 use super::diagnosis::Diagnosis;
 use flate2::{Compression, write::GzEncoder};
 use std::{fs::File, io, mem::take, os::unix::fs::OpenOptionsExt as _, path::Path};
-use sternpost_process::logging::{redact_address, redact_text};
+use sternpost_process::logging::redact_text;
 
 /// Writes the findings, and a folder for each member that has answered.
 pub fn write(diagnosis: &Diagnosis, path: &Path) -> io::Result<()> {
@@ -28,15 +28,10 @@ pub fn write(diagnosis: &Diagnosis, path: &Path) -> io::Result<()> {
     add("findings.json", &diagnosis.json())?;
     for member in &diagnosis.members {
         let mut report = member.report.clone();
-        let [mut configuration, mut log] = [take(&mut report.configuration), take(&mut report.log)];
-        let own = report.members.iter().find(|it| it.id == report.member_id);
-        if own.is_some_and(|it| it.version == "0.1.0") {
-            [configuration, log] = [configuration, log].map(|text| without_old_secrets(&text));
-        }
         let files = [
             ("metrics", take(&mut report.metrics)),
-            ("configuration", configuration),
-            ("log", log),
+            ("configuration", take(&mut report.configuration)),
+            ("log", take(&mut report.log)),
             ("state", format!("{report:#?}\n")),
         ];
         for (name, content) in files {
@@ -47,27 +42,4 @@ pub fn write(diagnosis: &Diagnosis, path: &Path) -> io::Result<()> {
         }
     }
     archive.into_inner()?.finish().map(drop)
-}
-
-/// Drops the lines in which Sternpost 0.1 sends secrets.
-fn without_old_secrets(text: &str) -> String {
-    let phrases = ["-token", "memberKey", "Token"];
-    let previous = std::iter::once("").chain(text.lines());
-    let safe = previous.zip(text.lines()).filter(|(previous, line)| {
-        !previous.ends_with("user: Some(")
-            && !phrases.iter().any(|it| line.contains(it))
-            && redact_address(line) == *line
-    });
-    safe.flat_map(|(_, line)| [line, "\n"]).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_secrets_that_old_members_send_are_dropped() {
-        let text = "name: a\nuser: Some(\n\"u:secret\"\nendpoint: u:secret@a\n--initial-cluster-token=secret";
-        assert_eq!(without_old_secrets(text), "name: a\nuser: Some(\n");
-    }
 }

@@ -60,7 +60,7 @@ impl<'a> Endpoints<'a> {
             let error = match request(endpoint).await {
                 Ok(answer) => return Ok(answer),
                 Err(RemoteError::Unimplemented) => {
-                    "this command needs Sternpost 0.2 or later".to_owned()
+                    "this command needs a server that runs Sternpost".to_owned()
                 }
                 Err(error) => error.to_string(),
             };
