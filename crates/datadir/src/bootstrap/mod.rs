@@ -144,7 +144,7 @@ pub fn open_node(
     let node = RaftNode::open(options)?;
     // Not earlier, because tools take the file as the sign of a member that has joined.
     if !may_run_etcd {
-        placeholder::install(&dir.member, &dir.wal);
+        placeholder::install(&dir.member);
     }
     Ok(node)
 }

@@ -68,7 +68,7 @@ fn build(
     let wal = layout::log(staging, Some(&config.wal_dir));
     make_dir(&wal)?;
     origin.make_log(&wal, identity)?;
-    placeholder::install(staging, &wal);
+    placeholder::install(staging);
     install(config, staging, &wal).map_err(|error| path_error(&config.data_dir, &error))
 }
 

@@ -70,7 +70,7 @@ impl Lockout {
 
     fn lock(&self) -> io::Result<()> {
         lock(&self.wal)?;
-        placeholder::install(&self.member, &self.wal);
+        placeholder::install(&self.member);
         self.is_armed.store(false, Relaxed);
         tracing::info!(
             dir = %self.wal.display(),

@@ -89,7 +89,7 @@ impl ModeFile {
         };
         written.map_err(|error| self.error(&error))?;
         if mode == Some(StoredMode::Mixed) {
-            placeholder::install(&self.member, &self.wal);
+            placeholder::install(&self.member);
         }
         Ok(())
     }

@@ -8,20 +8,16 @@
 //! A socket would make a backup script's `cp` fail. But `kubeadm upgrade` reads every file of the
 //! directory, and stops at one that it can't open.
 
-use super::{
-    database::Database,
-    note::TakeoverNote,
-    source::{EtcdMember, LOCKED, stamps},
-};
+use super::{database::Database, source::LOCKED};
 use parking_lot::Mutex;
 use std::{
     fs::{self, File},
     io::{self, Read as _, Write as _},
     path::{Path, PathBuf},
 };
-use sternpost_storage::layout::{self, Marker};
+use sternpost_storage::layout;
 
-/// The first line, by which all versions recognize a placeholder.
+/// The first line, which identifies a placeholder and must never change.
 const MARK: &str = "This file is not a database: this member runs Sternpost.\n";
 const ADVICE: &str = "\
 The data is in ../state*. For a backup, run `etcdctl snapshot save`.
@@ -53,9 +49,9 @@ pub(crate) fn has_set_aside(member: &Path) -> bool {
     set_aside(member).exists()
 }
 
-/// Puts the placeholder in place, unless it is there. `wal` is the log directory. A failure is only
-/// logged, because a member must run on a full disk.
-pub(crate) fn install(member: &Path, wal: &Path) {
+/// Puts the placeholder in place, unless it is there. A failure is only logged, because a member
+/// must run on a full disk.
+pub(crate) fn install(member: &Path) {
     let _installing = INSTALLING.lock();
     let path = layout::etcd_database(member);
     if !is_placeholder(&path)
@@ -65,11 +61,6 @@ pub(crate) fn install(member: &Path, wal: &Path) {
             file = %path.display(),
             %error,
             "data directory: failed to write the placeholder for etcd's database; the next start tries again"
-        );
-    } else if let Err(error) = record_in_note(member, wal) {
-        tracing::warn!(
-            %error,
-            "takeover: failed to write the takeover note; earlier versions may not start until the next start has written it"
         );
     }
 }
@@ -112,17 +103,6 @@ fn write(path: &Path, dir: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Versions without placeholders would try to read the text as a database, unless the takeover note
-/// says that the file is unchanged.
-fn record_in_note(member: &Path, wal: &Path) -> anyhow::Result<()> {
-    let files = stamps(&EtcdMember {
-        snap: layout::etcd_snap(member),
-        wal: wal.to_owned(),
-    })?;
-    TakeoverNote::update(&Marker::Takeover.path(member), |note| note.files = files)
-        .map_err(anyhow::Error::from)
-}
-
 fn set_aside(member: &Path) -> PathBuf {
     layout::etcd_snap(member).join(format!("{LOCKED}db"))
 }
@@ -130,7 +110,7 @@ fn set_aside(member: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{snapshot, takeover::EntryId};
+    use crate::snapshot;
     use sternpost_bolt::Writer;
     use tempfile::TempDir;
 
@@ -142,7 +122,7 @@ mod tests {
     }
 
     fn assert_way_back(member: &Path, expected: &str) {
-        install(member, member);
+        install(member);
         assert!(is_placeholder(&layout::etcd_database(member)) && etcd_database(member).is_none());
         remove(member).unwrap();
         let database = etcd_database(member).unwrap();
@@ -152,7 +132,7 @@ mod tests {
     #[test]
     fn a_new_member_gets_a_file_that_is_refused_as_a_database() {
         let dir = tempfile::tempdir().unwrap();
-        install(dir.path(), dir.path());
+        install(dir.path());
         remove(dir.path()).unwrap();
         assert_eq!(etcd_database(dir.path()), None);
         let refused = snapshot::File::open(&layout::etcd_database(dir.path()))
@@ -169,7 +149,7 @@ mod tests {
             |member| fs::write(member.join("snap/db.tmp.placeholder"), "This").unwrap(),
             |member| fs::hard_link(layout::etcd_database(member), set_aside(member)).unwrap(),
             |member| fs::remove_file(layout::etcd_database(member)).unwrap(),
-            |member| install(member, member),
+            install,
         ];
         for done in 1..=steps.len() {
             let dir = with_database();
@@ -183,7 +163,7 @@ mod tests {
         let dir = with_database();
         let (member, obstacle) = (dir.path(), dir.path().join("snap/db.tmp.placeholder"));
         fs::create_dir(&obstacle).unwrap();
-        install(member, member);
+        install(member);
         assert!(!layout::etcd_database(member).exists());
         fs::remove_dir(obstacle).unwrap();
 
@@ -200,21 +180,9 @@ mod tests {
     #[test]
     fn a_database_that_was_restored_over_the_placeholder_is_kept() {
         let dir = with_database();
-        install(dir.path(), dir.path());
+        install(dir.path());
         fs::write(layout::etcd_database(dir.path()), "restored").unwrap();
         remove(dir.path()).unwrap();
         assert_way_back(dir.path(), "restored");
-    }
-
-    #[test]
-    fn the_note_describes_the_placeholder() {
-        let dir = with_database();
-        let (member, path) = (dir.path(), Marker::Takeover.path(dir.path()));
-        let note = TakeoverNote::new(EntryId::default(), Vec::new());
-        note.write(&path).unwrap();
-        install(member, member);
-        let (snap, wal) = (member.join("snap"), member.to_owned());
-        let files = stamps(&EtcdMember { snap, wal }).unwrap();
-        assert!(TakeoverNote::read(&path).unwrap().is_of(&files));
     }
 }
