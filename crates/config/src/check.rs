@@ -45,7 +45,7 @@ pub fn flags(
     addresses(config).map_err(invalid_config)?;
     bootstrap(config, &is_given).map_err(invalid_config)?;
     timeouts(config).map_err(invalid_config)?;
-    notices.extend(sampling_rate(config));
+    sampling_rate(config).map_err(invalid_config)?;
     let idle: Vec<&str> = config.feature_gates.without_effect().collect();
     if !idle.is_empty() {
         notices.push(ConfigMessage::new(format!(
@@ -73,15 +73,16 @@ pub fn flags(
     Ok(())
 }
 
-/// etcd refuses such a rate, but earlier releases have started with it.
-fn sampling_rate(config: &Config) -> Option<ConfigMessage> {
-    let rate = config.distributed_tracing_sampling_rate;
-    let used = rate.clamp(0, 1_000_000);
-    (config.enable_distributed_tracing && used != rate).then(|| {
-        ConfigMessage::new(format!(
-            "--distributed-tracing-sampling-rate must be from 0 to 1000000; using {used}"
-        ))
-    })
+fn sampling_rate(config: &Config) -> Result<(), String> {
+    let why = match config.distributed_tracing_sampling_rate {
+        _ if !config.enable_distributed_tracing => return Ok(()),
+        0..=1_000_000 => return Ok(()),
+        ..0 => "must be positive",
+        _ => "must be less than 1000000",
+    };
+    Err(format!(
+        "distributed tracing configuration is not valid: (tracing sampling rate {why})"
+    ))
 }
 
 /// The first checks. Unlike with [`flags`], no further setting can correct what they find.
