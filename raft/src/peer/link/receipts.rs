@@ -36,7 +36,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Runs until the connection is closed, or the member turns out to send no receipts.
+    /// Runs until the connection is closed.
     pub(super) async fn run(self, connection: Http2) {
         while !connection.is_closed() {
             match self.follow(connection.clone()).await {
@@ -45,8 +45,6 @@ impl Watcher {
                     tracing::warn!(member, "replacing a connection to a peer: {why}");
                     return connection.close();
                 }
-                // Earlier releases have only the ping of `http2`.
-                Err(status) if status.code() == Code::Unimplemented => return,
                 // A proxy may limit the duration of calls.
                 Err(_) => sleep(BEAT_INTERVAL).await,
             }

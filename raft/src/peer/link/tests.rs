@@ -21,7 +21,7 @@ struct Hosts {
     calls_back: Arc<Mutex<bool>>,
     dial_error: Arc<Mutex<Option<io::ErrorKind>>>,
     /// The number of the receipt for the beat of each number, if it gets one. Without this function,
-    /// the members run an earlier release.
+    /// each call for receipts fails at once.
     receipts: Arc<Mutex<Option<Numbering>>>,
 }
 
@@ -52,7 +52,7 @@ impl Hosts {
         &self,
         beats: tonic::Streaming<pb::Beat>,
     ) -> Result<tonic::Response<BoxStream<'static, Result<pb::Receipt, Status>>>, Status> {
-        let numbering = self.receipts.lock().ok_or(Status::unimplemented(""))?;
+        let numbering = self.receipts.lock().ok_or(Status::cancelled(""))?;
         let receipts = beats.filter_map(move |beat| async move {
             let (number, callback) = (numbering(beat.ok()?.number)?, None);
             Some(Ok(pb::Receipt { number, callback }))
