@@ -1,17 +1,16 @@
 #!/usr/bin/env bash
 # Builds the previous release from git, once, and prints the path of its binary. The tests of
-# upgrades call this script. An argument selects another commit.
+# upgrades call this script.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-previous=afb52450
-# `--chart DIR [COMMIT]` only extracts the release's deploy/ into DIR.
+commit=afb52450
+# `--chart DIR` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
-    git archive "${3:-$previous}" deploy | tar -x -C "$2"
+    git archive "$commit" deploy | tar -x -C "$2"
     exit
 fi
 
-commit=${1:-$previous}
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/sternpost/releases
 binary=$cache/$commit/sternpost
 

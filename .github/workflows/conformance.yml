@@ -69,7 +69,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrade tests build earlier releases.
+          # The upgrade tests build the previous release.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup

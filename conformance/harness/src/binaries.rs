@@ -52,23 +52,18 @@ pub fn sternpost() -> PathBuf {
     existing(path, "make build")
 }
 
-/// The path of the previous release of Sternpost, or of the one in `STERNPOST_PREVIOUS_BIN`.
-///
-/// # Panics
-/// As [`release`].
-#[must_use]
-pub fn previous_release() -> PathBuf {
-    env::var_os("STERNPOST_PREVIOUS_BIN").map_or_else(|| release(""), PathBuf::from)
-}
-
-/// The path of the release at this commit. The first call on a machine builds it.
+/// The path of the previous release of Sternpost, or of the one in `STERNPOST_PREVIOUS_BIN`. The first
+/// call on a machine builds it.
 ///
 /// # Panics
 /// When it can't be built.
 #[must_use]
-pub fn release(commit: &str) -> PathBuf {
+pub fn previous_release() -> PathBuf {
+    if let Some(given) = env::var_os("STERNPOST_PREVIOUS_BIN") {
+        return given.into();
+    }
     let mut script = Command::new(root().join("scripts/previous-release.sh"));
-    let output = script.arg(commit).stderr(Stdio::inherit()).output();
+    let output = script.stderr(Stdio::inherit()).output();
     let output = output.expect("the script starts");
     assert!(output.status.success(), "the release can't be built");
     String::from_utf8_lossy(&output.stdout).trim().into()

@@ -4,11 +4,11 @@ use std::path::Path;
 use sternpost_conformance::chart::{Ledger, Manifests, StatefulSet};
 use sternpost_conformance::{binaries, snapshots};
 
-/// Extracts a release's chart into `dir`, and returns its path. The default is the previous release.
-pub fn previous_chart(dir: &Path, commit: Option<&str>) -> String {
+/// Extracts the previous release's chart into `dir`, and returns its path.
+fn previous_chart(dir: &Path) -> String {
     let dir = dir.display().to_string();
     let script = binaries::root().join("scripts/previous-release.sh");
-    let output = snapshots::run(&script, &["--chart", &dir, commit.unwrap_or_default()]);
+    let output = snapshots::run(&script, &["--chart", &dir]);
     assert_eq!(output.code, 0, "{}", output.errors);
     format!("{dir}/deploy/chart")
 }
@@ -17,7 +17,7 @@ pub fn previous_chart(dir: &Path, commit: Option<&str>) -> String {
 fn the_previous_release_upgrades_without_a_lost_write() {
     for replicas in [3, 1] {
         StatefulSet::run(|set| {
-            let chart = previous_chart(&set.kubelet.dir("previous"), None);
+            let chart = previous_chart(&set.kubelet.dir("previous"));
             let values = format!("replicaCount={replicas},auth.rbac.create=false");
             let old = Manifests::render_release(
                 "my",

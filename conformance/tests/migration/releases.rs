@@ -1,16 +1,22 @@
-//! Opens the data directories, snapshots and backups that earlier releases wrote.
-//! `testdata/releases/make.sh` creates them.
+//! Opens stored data directories, snapshots and backups of every format. Each fixture is named after
+//! the commit that wrote it; `testdata/releases/make.sh` creates one.
 
+use crate::rolling_upgrade::NEWEST_LEVEL;
 use std::{
     fs,
     path::{Path, PathBuf},
+    time::Duration,
 };
 use sternpost_conformance::{
     backup_tool::BackupTool,
     binaries, command,
     target::{Kind, Plan, Target},
+    wait,
 };
+use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
+
+const LIMIT: Duration = Duration::from_secs(120);
 
 fn testdata(name: &str) -> PathBuf {
     binaries::conformance_dir()
@@ -39,8 +45,7 @@ fn assert_continues(target: &Target, expected: &str, what: &str) -> i64 {
     answer["header"]["revision"].as_i64().expect("it has one")
 }
 
-/// Starts a server on the release's data directory, and one on each of its restored `backups`.
-fn assert_opens(commit: &str, backups: &[&str]) {
+fn unpack(commit: &str) -> TempDir {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let into = dir.path().display().to_string();
     let archive = testdata(&format!("{commit}.tar.gz")).display().to_string();
@@ -48,6 +53,13 @@ fn assert_opens(commit: &str, backups: &[&str]) {
         Path::new("tar"),
         &["-xzf", &archive, "--no-same-owner", "-C", &into],
     );
+    dir
+}
+
+/// Starts a server on the release's data directory, and one on each of its restored `backups`.
+fn assert_opens(commit: &str, backups: &[&str]) {
+    let dir = unpack(commit);
+    let into = dir.path().display();
     let expected = fs::read_to_string(testdata(&format!("{commit}.txt"))).expect("it is in git");
     let data = dir.path().join("data");
     let target = Plan::new(Kind::Sternpost).data_dir(&data).start();
@@ -95,4 +107,60 @@ fn data_snapshot_and_backups_of_963efdb6_open_whole() {
 #[test]
 fn data_snapshot_and_backups_of_afb52450_open_whole() {
     assert_opens("afb52450", &["snapshot.db", "backups"]);
+}
+
+/// This fixture is at feature level 2, where a quota also refuses the update of an existing key.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quotas_change_their_meaning_only_when_the_feature_level_rises() {
+    let dir = unpack("628a3ba9");
+    let variable = "ETCD_STERNPOST_KEEP_FEATURE_LEVEL".to_owned();
+    let mut target = Plan::new(Kind::Sternpost)
+        .data_dir(&dir.path().join("data"))
+        .environment(vec![(variable, "true".into())])
+        .start();
+    let call = |target: &Target, program: PathBuf, line: &str| {
+        let line = format!("{line} --endpoints {}", target.endpoint());
+        command::run(&program, &Vec::from_iter(line.split(' ')))
+    };
+    let set = |target: &Target, rule: &str| {
+        let line = format!("limit set --prefix /a/ {rule}");
+        call(target, binaries::sternpost(), &line)
+    };
+    let update = async |target: &Target, value: &'static str| {
+        let put = pb::PutRequest {
+            key: "/a/1".into(),
+            value: value.into(),
+            ..Default::default()
+        };
+        let txn = pb::TxnRequest {
+            compare: vec![pb::Compare {
+                key: "absent".into(),
+                ..Default::default()
+            }],
+            success: vec![pb::RequestOp {
+                request: Some(pb::request_op::Request::RequestPut(put)),
+            }],
+            failure: Vec::new(),
+        };
+        let answer = target.client().await.kv.txn(txn).await;
+        answer.err().map(|it| it.code())
+    };
+    let open = "auth disable --user root:secret --dial-timeout 60s --command-timeout 60s";
+    assert_eq!(call(&target, binaries::etcdctl(), open).code, 0);
+    assert_eq!(update(&target, "").await, None);
+    assert_eq!(set(&target, "--quota-bytes 2").code, 0);
+    let refusal = Some(tonic::Code::ResourceExhausted);
+    assert_eq!(update(&target, "longer").await, refusal);
+    let errors = set(&target, "--quota-bytes 1 --warn").errors;
+    assert!(errors.contains("needs feature level 3"), "{errors}");
+
+    target.stop();
+    target.set_environment(Vec::new());
+    target.restart();
+    wait::until(NEWEST_LEVEL, LIMIT, || {
+        target.log_text().contains(NEWEST_LEVEL).then_some(())
+    });
+    assert_eq!(update(&target, "longer").await, None);
+    let warned = set(&target, "--quota-bytes 1 --warn");
+    assert!(warned.answer.contains("enforce"), "{}", warned.errors);
 }

@@ -7,7 +7,7 @@ use sternpost_conformance::{
     binaries::{self, Kind, previous_release},
     client::Client,
     cluster::{Cluster, Plan, steady::SteadyLoad},
-    command, wait,
+    wait,
 };
 use sternpost_proto::etcdserverpb as pb;
 use tokio::{
@@ -24,9 +24,7 @@ const PUTS_PER_STEP: i64 = 20;
 const PUTS_UNTIL_PURGE: i64 = 500;
 const PUT_PAUSE: Duration = Duration::from_millis(5);
 const LIMIT: Duration = Duration::from_secs(120);
-/// The last release with the old meaning of quotas.
-const LAST_AT_LEVEL_TWO: &str = "628a3ba9";
-const NEWEST_LEVEL: &str = r#"feature level has risen","feature_level":4"#;
+pub const NEWEST_LEVEL: &str = r#"feature level has risen","feature_level":4"#;
 
 /// The connection to a member. The test locks it during a restart, as a load balancer drains a
 /// server. Requests to the other members go on, and none of them may fail.
@@ -263,55 +261,4 @@ async fn a_mixed_cluster_upgrades_its_sternpost_members_without_a_lost_request()
     load.wait_for_puts().await;
     load.finish().await;
     println!("all members agree on {:?}", cluster.wait_equal().await);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: make conformance"]
-async fn quotas_change_their_meaning_only_after_the_last_upgrade() {
-    let mut cluster = plan(&binaries::release(LAST_AT_LEVEL_TWO)).start();
-    let set = |cluster: &Cluster, rule: &str| {
-        let line = format!(
-            "limit set --prefix /a/ {rule} --endpoints {}",
-            cluster.endpoint(0)
-        );
-        command::run(&binaries::sternpost(), &Vec::from_iter(line.split(' ')))
-    };
-    let update = |value: &'static str| pb::TxnRequest {
-        compare: vec![pb::Compare {
-            key: "absent".into(),
-            ..Default::default()
-        }],
-        success: vec![pb::RequestOp {
-            request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
-                key: "/a/1".into(),
-                value: value.into(),
-                ..Default::default()
-            })),
-        }],
-        failure: Vec::new(),
-    };
-    cluster.client(0).kv.txn(update("")).await.unwrap();
-    assert_eq!(set(&cluster, "--quota-bytes 2").code, 0);
-    cluster.set_program(binaries::sternpost());
-    for nth in 0..MEMBERS {
-        cluster.stop(nth);
-        cluster.start(nth);
-        cluster.make_leader(1).await;
-        let is_last = nth == MEMBERS - 1;
-        if is_last {
-            wait_for_log(&cluster, 0..1, NEWEST_LEVEL);
-        }
-        let updated = cluster.client(0).kv.txn(update("longer")).await;
-        let refusal = (!is_last).then_some(tonic::Code::ResourceExhausted);
-        assert_eq!(updated.err().map(|it| it.code()), refusal);
-        let warned = set(&cluster, "--quota-bytes 1 --warn");
-        assert_eq!(
-            warned.errors.contains("needs feature level 3"),
-            !is_last,
-            "{}",
-            warned.errors
-        );
-        assert_eq!(warned.answer.contains("enforce"), is_last);
-        cluster.wait_equal().await;
-    }
 }
