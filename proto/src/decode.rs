@@ -26,6 +26,8 @@ const FAILURE: u32 = 3;
 /// The field number of the transaction in a command.
 const COMMAND_TXN: u32 = 18;
 
+const TOO_DEEP: &str = "the transaction is nested too deeply";
+
 /// The memory that [`decode_txn`] allocates; keys and values stay in the message. Counting stops
 /// once the result exceeds `bytes_max`.
 pub fn decoded_txn_bytes(encoded: &[u8], bytes_max: usize) -> usize {
@@ -46,6 +48,11 @@ pub fn decoded_command_bytes(encoded: &[u8], bytes_max: usize) -> usize {
 /// Decodes a transaction of up to [`TXN_DEPTH_MAX`] levels.
 pub fn decode_txn(encoded: Bytes) -> Result<TxnRequest, DecodeError> {
     merge_txn(TxnRequest::default(), encoded, 0)
+}
+
+/// Whether [`decode_txn`] has failed because the transaction exceeds [`TXN_DEPTH_MAX`].
+pub fn is_too_deep(error: &DecodeError) -> bool {
+    *error == invalid(TOO_DEEP)
 }
 
 /// Decodes a command, with [`decode_txn`] for its transaction.
@@ -111,7 +118,7 @@ fn merge_txn(
     depth: usize,
 ) -> Result<TxnRequest, DecodeError> {
     if depth > TXN_DEPTH_MAX {
-        return Err(invalid("recursion limit reached"));
+        return Err(invalid(TOO_DEEP));
     }
     let mut counts = [0; FAILURE as usize + 1];
     for (field, _) in delimited_fields(&rest).filter(|it| it.0 <= FAILURE) {

@@ -52,7 +52,7 @@ mod routes;
 
 pub use decode::{
     TXN_DEPTH_MAX, decode_command, decode_txn, decoded_command_bytes, decoded_txn_bytes,
-    delimited_fields,
+    delimited_fields, is_too_deep,
 };
 pub use nested::{encode_answer, encode_command, every_operation};
 pub use routes::ROUTES;

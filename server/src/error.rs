@@ -254,8 +254,7 @@ impl From<ProposeError> for ApiError {
             ProposeError::Overloaded => Self::RequestTooManyRequests,
             ProposeError::Stopped => Self::Stopped,
             ProposeError::OutcomeUnknown => Self::Timeout,
-            // Request validation rejects a transaction that is nested too deeply before it is
-            // proposed.
+            // The decoder of requests has already refused a client's transaction of that depth.
             ProposeError::TooDeep => Self::TooManyOps,
         }
     }

@@ -228,7 +228,7 @@ async fn random_requests_leave_all_members_equal() {
     differential::mixed::run(&Kind::Etcd.program()).await;
 }
 
-/// Sternpost accepts only 46 levels from its own clients.
+/// The transaction is deeper than the 49 levels that prost decodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deep_transaction_through_etcd_is_applied_and_taken_over() {
     let mut cluster = mixed(1);

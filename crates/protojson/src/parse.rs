@@ -18,9 +18,9 @@ use base64::{
 use prost::encoding::{WireType, encode_key, encode_varint};
 use std::borrow::Cow;
 
-/// Maximum nesting of messages. Valid requests are much shallower, because the protobuf decoder and
-/// the request validation have lower limits (docs/reference/compat.md).
-const DEPTH_MAX: u32 = 200;
+/// Maximum nesting of messages, which bounds the stack. The deepest valid request is a transaction
+/// with 128 levels of two messages each (docs/reference/compat.md).
+const DEPTH_MAX: u32 = 260;
 
 /// The number of bytes reserved for the length of a nested message. The length is known only after
 /// the message has been written. The length's varint is always padded to this size, so that filling

@@ -16,15 +16,22 @@ use bytes::Bytes;
 use std::{sync::Arc, time::Instant};
 use sternpost_metrics::RequestKind;
 use sternpost_proto::{
-    decode_txn, etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind,
+    decode_txn, etcdserverpb as pb, internal::command::Verb, is_too_deep,
+    sternpostpb::limit_rule::Kind,
 };
 use sternpost_raft::ProposalGuard;
 use sternpost_storage::Response as Answer;
 use tonic::Status;
 
-/// Decodes a request.
+/// Decodes a request. Each level of nesting counts as an operation, as in etcd.
 pub fn decode(encoded: Bytes) -> Result<pb::TxnRequest, Status> {
-    decode_txn(encoded).map_err(|error| malformed(&error))
+    decode_txn(encoded).map_err(|error| {
+        if is_too_deep(&error) {
+            ApiError::TooManyOps.into()
+        } else {
+            malformed(&error)
+        }
+    })
 }
 
 /// Charges a decoded request to its connection, unless the charge for the call covers it.

@@ -16,12 +16,6 @@ use sternpost_proto::{
     every_operation,
 };
 
-/// Maximum depth of nested transactions. The protobuf decoder allows 100 levels of nested messages.
-/// Each nested transaction takes two levels, and the log entry around the request adds two more.
-/// Members of earlier versions couldn't decode a deeper request from their log. Such a
-/// request is rejected with "too many operations". etcd limits only the number of operations.
-pub const NESTED_TXN_DEPTH_MAX: usize = 46;
-
 /// Validates a range.
 pub fn range(request: &pb::RangeRequest) -> Result<(), ApiError> {
     if request.key.is_empty() {
@@ -76,7 +70,7 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), ApiError> {
 /// Validates a transaction. It first validates each operation of both branches, including nested
 /// operations. Then it checks that no branch writes a key twice.
 pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), ApiError> {
-    txn_shape(request, ops_max, NESTED_TXN_DEPTH_MAX)?;
+    txn_shape(request, ops_max)?;
     if has_no_put_conflicts(request) {
         return Ok(());
     }
@@ -86,8 +80,8 @@ pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), ApiError> {
 }
 
 /// Validates the operations. The limit for a nested transaction is `ops_max` minus the number of
-/// operations in its parent.
-fn txn_shape(request: &pb::TxnRequest, ops_max: usize, depth_left: usize) -> Result<(), ApiError> {
+/// operations in its parent. The decoder has limited the depth.
+fn txn_shape(request: &pb::TxnRequest, ops_max: usize) -> Result<(), ApiError> {
     let ops = request
         .compare
         .len()
@@ -104,10 +98,7 @@ fn txn_shape(request: &pb::TxnRequest, ops_max: usize, depth_left: usize) -> Res
             Some(Request::RequestRange(request)) => range(request)?,
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestDeleteRange(request)) => delete_range(request)?,
-            Some(Request::RequestTxn(request)) => {
-                let depth_left = depth_left.checked_sub(1).ok_or(ApiError::TooManyOps)?;
-                txn_shape(request, ops_max - ops, depth_left)?;
-            }
+            Some(Request::RequestTxn(request)) => txn_shape(request, ops_max - ops)?,
             None => return Err(ApiError::KeyNotFound),
         }
     }

@@ -12,17 +12,12 @@ pub(crate) use self::{dispatch::Inbox, routes::Routes, streams::exchange};
 pub use duties::{Host, PromoteError};
 
 use crate::{codec::entry, link::Links};
-use anyhow::{anyhow, bail};
-use prost::Message as _;
+use anyhow::bail;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use sternpost_config::Config;
 use sternpost_datadir::takeover::{Translator, V2_KEYS};
-use sternpost_proto::{
-    etcdlog::Entry,
-    internal::{Command, log_entry::Payload},
-};
+use sternpost_proto::{etcdlog::Entry, internal::log_entry::Payload};
 use sternpost_raft::RaftNode;
-use sternpost_storage::EtcdMembers;
 use sternpost_storage::layout;
 use tokio::sync::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
@@ -61,20 +56,12 @@ impl Local {
         }
     }
 
-    /// Our form of a normal entry of etcd. While members of an earlier version may run, it must be one
-    /// that they can decode, or they would exit.
+    /// Our form of a normal entry of etcd.
     pub(crate) fn translate(&self, received: &Entry) -> anyhow::Result<Payload> {
         if self.is_joining() && entry::writes_v2(received) {
             bail!(V2_KEYS);
         }
-        let payload = entry::from_etcd(received, &self.translator)?;
-        if let Payload::Command(command) = &payload
-            && self.node.reads().view().etcd_members() == EtcdMembers::Ignored
-        {
-            let unreadable = |error| anyhow!("entry {} can't be read: {error}", received.index);
-            Command::decode(command.clone()).map_err(unreadable)?;
-        }
-        Ok(payload)
+        entry::from_etcd(received, &self.translator)
     }
 
     /// Whether this member has never served. One that has skips v2 writes, or one such write would

@@ -21,6 +21,26 @@ fn put_op(key: &str, value: &str) -> pb::RequestOp {
 }
 
 #[tokio::test]
+async fn transactions_may_be_nested_as_deeply_as_in_etcd() {
+    let mut server = TestServer::start().await;
+    let only = |operation| pb::TxnRequest {
+        success: vec![operation],
+        ..Default::default()
+    };
+    let nested = |depth| {
+        let nest = |inner, _| only(op(request_op::Request::RequestTxn(inner)));
+        (0..depth).fold(only(put_op("deep", "1")), nest)
+    };
+    for depth in [128, 129, 200] {
+        assert_refused(server.kv.txn(nested(depth)).await, ApiError::TooManyOps);
+    }
+    // This client can't decode so deep a response.
+    let _ = server.kv.txn(nested(127)).await;
+    assert_eq!(server.range(point("deep")).await.unwrap().count, 1);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn headers_carry_the_revision_and_the_member_id() {
     let mut server = TestServer::start().await;
     let empty = server.range(point("a")).await.unwrap();

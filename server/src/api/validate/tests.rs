@@ -2,8 +2,7 @@
 
 use super::*;
 use bytes::Bytes;
-use prost::Message as _;
-use sternpost_proto::internal::{Command, command::Verb};
+use sternpost_proto::TXN_DEPTH_MAX;
 
 const OPS_MAX: usize = 128;
 
@@ -380,7 +379,7 @@ fn depth_does_not_multiply_the_work() {
     // path, and runs the full check for duplicate keys.
     let flat = txn_of(deletes, vec![put_op("0"), put_op("b")]);
     let mut nested = flat.clone();
-    for _ in 1..NESTED_TXN_DEPTH_MAX {
+    for _ in 1..TXN_DEPTH_MAX {
         let inner = std::mem::take(&mut nested);
         nested.success = vec![pb::RequestOp {
             request: Some(Request::RequestTxn(inner)),
@@ -404,32 +403,8 @@ fn nested_to(depth: usize) -> pb::TxnRequest {
     txn
 }
 
-/// The protobuf decoder limits the nesting of messages, but the encoder does not. Without the depth
-/// check, a transaction nested beyond the decoder's limit could be written to the log, but no
-/// member could read it back.
 #[test]
-fn deepest_valid_transaction_can_be_decoded_from_the_log() {
-    let deepest = nested_to(NESTED_TXN_DEPTH_MAX);
-    assert_eq!(txn(&deepest, OPS_MAX), Ok(()));
-    let command = Command {
-        header: None,
-        verb: Some(Verb::Txn(deepest)),
-    };
-    assert!(Command::decode(command.encode_to_vec().as_slice()).is_ok());
-    assert_eq!(
-        txn(&nested_to(NESTED_TXN_DEPTH_MAX + 1), OPS_MAX),
-        Err(ApiError::TooManyOps)
-    );
+fn each_level_of_nesting_counts_as_one_operation() {
     assert_eq!(txn(&nested_to(10), 11), Ok(()));
-    assert_eq!(
-        txn(&nested_to(10), 10),
-        Err(ApiError::TooManyOps),
-        "each nesting level counts as one operation"
-    );
-}
-
-#[test]
-fn decoder_rejects_excessive_nesting() {
-    let bytes = nested_to(60).encode_to_vec();
-    assert!(pb::TxnRequest::decode(bytes.as_slice()).is_err());
+    assert_eq!(txn(&nested_to(10), 10), Err(ApiError::TooManyOps));
 }
