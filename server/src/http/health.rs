@@ -7,6 +7,7 @@ use chrono::{DateTime, SecondsFormat};
 use http::{Method, Response, StatusCode, Uri};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 use sternpost_proto::etcdserverpb::{AlarmType, RangeRequest};
+use sternpost_raft::ReadIndexError;
 use tokio::time::timeout;
 
 /// How often to check for a stuck disk while a health check waits for a read.
@@ -271,6 +272,9 @@ async fn linearizable(member: &Member) -> Result<(), String> {
             // After the read, which makes the list of members current.
             Ok(Ok(())) if member.is_joining() => Err("this member has no vote yet".to_owned()),
             Ok(Ok(())) => Ok(()),
+            // A client's read gets a timeout here, as in etcd, but an operator needs the reason.
+            Ok(Err(ReadIndexError::NoLeader)) => Err(ApiError::NoLeader.text().to_owned()),
+            _ if !member.leadership.has_leader() => Err(ApiError::NoLeader.text().to_owned()),
             Ok(Err(error)) => Err(ApiError::from(error).text().to_owned()),
             Err(_) => Err(ApiError::Timeout.text().to_owned()),
         },

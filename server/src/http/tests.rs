@@ -237,21 +237,30 @@ async fn metrics_hold_each_sample_once() {
 #[tokio::test]
 async fn member_that_cannot_serve_is_live_but_not_ready() {
     let table = [
-        (TestServer::without_quorum(), "linearizable_read"),
-        (TestServer::learner().await, "non_learner"),
+        (
+            TestServer::without_quorum(),
+            "linearizable_read",
+            "etcdserver: no leader",
+        ),
+        (
+            TestServer::learner().await,
+            "non_learner",
+            "not supported for learner",
+        ),
     ];
-    for (server, check) in table {
+    for (server, check, reason) in table {
         let pages = Pages::client(&server.services, OriginPolicy::new(&server.member.config));
-        let status = async |uri: &str| {
+        let get = async |uri: &str| {
             let request = Request::builder().uri(uri).header("host", "localhost");
-            let response = pages
+            pages
                 .answer(request.body(Body::empty()).unwrap(), &Connection::default())
-                .await;
-            response.status()
+                .await
         };
-        assert_eq!(status("/livez").await, StatusCode::OK, "{check}");
-        let ready = status(&format!("/readyz/{check}")).await;
-        assert_eq!(ready, StatusCode::SERVICE_UNAVAILABLE, "{check}");
+        assert_eq!(get("/livez").await.status(), StatusCode::OK, "{check}");
+        let ready = get(&format!("/readyz/{check}")).await;
+        assert_eq!(ready.status(), StatusCode::SERVICE_UNAVAILABLE, "{check}");
+        let body = ready.into_body().collect().await.unwrap().to_bytes();
+        assert_eq!(body, format!("[-]{check} failed: {reason}\n\n"));
         server.stop().await;
     }
 }
