@@ -144,21 +144,12 @@ async fn put(
     actor: Actor,
     request: pb::PutRequest,
 ) -> Result<Reply<pb::PutResponse>, Status> {
-    let Services {
-        member,
-        writes,
-        proposer,
-        ..
-    } = &*services;
+    let Services { member, writes, .. } = &*services;
     // etcd checks the quota before it validates the request.
     writes.quota.check(quota::put_cost(&request)).await?;
     validate::put(&request)?;
-    let mut ticket = writes
-        .admit(&actor, Demand::of_put(member, &actor, &request))
-        .await?;
-    let command = proposer.prepare(&actor, Verb::Put(request));
-    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
-    ticket.applied(&actor, &outcome).await?;
+    let demand = Demand::of_put(member, &actor, &request);
+    let (ticket, outcome) = writes.execute(&actor, demand, Verb::Put(request)).await?;
     let Answer::Put(mut answer) = outcome.response else {
         return Err(ApiError::UnexpectedAnswer.into());
     };
@@ -181,19 +172,11 @@ pub async fn delete<'a>(
     actor: &Actor,
     request: pb::DeleteRangeRequest,
 ) -> Result<(Ticket<'a>, pb::DeleteRangeResponse), Status> {
-    let Services {
-        member,
-        writes,
-        proposer,
-        ..
-    } = services;
+    let Services { member, writes, .. } = services;
     validate::delete_range(&request)?;
-    let mut ticket = writes
-        .admit(actor, Demand::of_delete(member, actor, &request))
-        .await?;
-    let command = proposer.prepare(actor, Verb::DeleteRange(request));
-    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
-    ticket.applied(actor, &outcome).await?;
+    let demand = Demand::of_delete(member, actor, &request);
+    let verb = Verb::DeleteRange(request);
+    let (ticket, outcome) = writes.execute(actor, demand, verb).await?;
     let Answer::DeleteRange(mut answer) = outcome.response else {
         return Err(ApiError::UnexpectedAnswer.into());
     };

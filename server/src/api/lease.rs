@@ -78,19 +78,8 @@ async fn write(
     verb: Verb,
     growth: u64,
 ) -> Result<Outcome, Status> {
-    let Services {
-        member,
-        writes,
-        proposer,
-        ..
-    } = services;
-    let mut ticket = writes
-        .admit(actor, Demand::of_lease(member, actor, growth))
-        .await?;
-    let outcome = proposer
-        .propose_prepared(proposer.prepare(actor, verb), ticket.guard())
-        .await?;
-    ticket.applied(actor, &outcome).await?;
+    let demand = Demand::of_lease(&services.member, actor, growth);
+    let (_ticket, outcome) = services.writes.execute(actor, demand, verb).await?;
     services.leases.wait_followed(&outcome).await;
     Ok(outcome)
 }

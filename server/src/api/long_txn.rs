@@ -72,10 +72,7 @@ pub async fn answer(
         Checked::Writes(command, demand) => (command, demand),
     };
     let mut ticket = writes.admit(&actor, *demand).await?;
-    let outcome = proposer
-        .propose_prepared(command, txn::guard(&ticket, memory.clone()))
-        .await?;
-    ticket.applied(&actor, &outcome).await?;
+    let outcome = ticket.propose(&actor, command, memory.clone()).await?;
     let answer = txn::response(services, outcome)?;
     let encode = move || encode_answer(&answer);
     let encoded = reader.pool.run_for(work, ReadClass::Short, encode).await?;

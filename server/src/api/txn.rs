@@ -19,7 +19,6 @@ use sternpost_proto::{
     decode_txn, etcdserverpb as pb, internal::command::Verb, is_too_deep,
     sternpostpb::limit_rule::Kind,
 };
-use sternpost_raft::ProposalGuard;
 use sternpost_storage::Response as Answer;
 use tonic::Status;
 
@@ -37,14 +36,6 @@ pub fn decode(encoded: Bytes) -> Result<pb::TxnRequest, Status> {
 /// Charges a decoded request to its connection, unless the charge for the call covers it.
 pub fn charge(actor: &Actor, bytes: usize) -> Option<Arc<MemoryReservation>> {
     (bytes > CALL_BYTES).then(|| Arc::new(actor.account().charge(Use::Request, bytes)))
-}
-
-/// What a proposal keeps until it is applied, even if its client has gone.
-pub fn guard(ticket: &Ticket<'_>, memory: Option<Arc<MemoryReservation>>) -> Option<ProposalGuard> {
-    match memory {
-        Some(memory) => Some(Arc::new((ticket.guard(), memory))),
-        None => ticket.guard(),
-    }
 }
 
 /// Checks the quota and validates the request. Returns the transaction's quota cost.
@@ -105,12 +96,8 @@ pub async fn propose(
     request: pb::TxnRequest,
     memory: Option<Arc<MemoryReservation>>,
 ) -> Result<pb::TxnResponse, Status> {
-    let proposer = &services.proposer;
-    let command = proposer.prepare(actor, Verb::Txn(request));
-    let outcome = proposer
-        .propose_prepared(command, guard(ticket, memory))
-        .await?;
-    ticket.applied(actor, &outcome).await?;
+    let command = services.proposer.prepare(actor, Verb::Txn(request));
+    let outcome = ticket.propose(actor, command, memory).await?;
     Ok(response(services, outcome)?)
 }
 

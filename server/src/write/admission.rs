@@ -9,18 +9,21 @@
 //!    has gone.
 //!
 //! A put of a long key is then refused if the store has no memory for it (`memory.rs`).
+//!
+//! [`WriteAdmission::execute`] admits and proposes a write. Transactions take the two steps
+//! separately, because their callers encode on another thread or give up while they wait.
 
 use super::{
     demand::Demand,
     memory::{Pending, StoreMemory},
-    propose::Outcome,
+    propose::{Counted, Outcome},
     quota::Quota,
 };
 use crate::{
     actor::Actor,
     admission::{CALL_COST, FairQueue, Flow, ROW_COST, Slot, Window},
     error::{ApiError, quota_exceeded},
-    memory::{CALL_BYTES, ResponseMemory, Use},
+    memory::{CALL_BYTES, MemoryReservation, ResponseMemory, Use},
     read::Reader,
     rpc::{Reply, encode_in_buffers},
 };
@@ -28,8 +31,8 @@ use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 use sternpost_metrics::AdmissionEvent;
-use sternpost_proto::internal::auth_change::Change;
-use sternpost_raft::{Admitted, ProposalGuard};
+use sternpost_proto::internal::{auth_change::Change, command::Verb};
+use sternpost_raft::{Admitted, Prepared, ProposalGuard};
 use sternpost_storage::Response;
 use sternpost_telemetry::traces;
 use tonic::Status;
@@ -82,6 +85,19 @@ impl WriteAdmission {
     #[cfg(test)]
     pub fn weight_in_flight(&self) -> u64 {
         self.writes.used()
+    }
+
+    /// Admits a write, proposes it, and waits until it is applied. The caller has checked the quota.
+    pub async fn execute(
+        &self,
+        actor: &Actor,
+        demand: Demand,
+        verb: Verb,
+    ) -> Result<(Ticket<'_>, Outcome), Status> {
+        let mut ticket = self.admit(actor, demand).await?;
+        let command = self.quota.proposer.prepare(actor, verb);
+        let outcome = ticket.propose(actor, command, None).await?;
+        Ok((ticket, outcome))
     }
 
     /// Waits until a write may be proposed. The caller has checked the quota, as etcd does first.
@@ -172,13 +188,32 @@ impl Ticket<'_> {
         admission.quota.check(self.growth).await
     }
 
-    /// What the proposal has to keep.
-    pub fn guard(&self) -> Option<ProposalGuard> {
-        self.write.clone().map(|slot| slot as ProposalGuard)
+    /// Proposes the write, and waits until it is applied. `memory` is that of the decoded request.
+    pub async fn propose(
+        &mut self,
+        actor: &Actor,
+        command: Result<Counted<Prepared>, ApiError>,
+        memory: Option<Arc<MemoryReservation>>,
+    ) -> Result<Outcome, Status> {
+        let proposer = &self.admission.quota.proposer;
+        let outcome = proposer
+            .propose_prepared(command, self.guard(memory))
+            .await?;
+        self.applied(actor, &outcome).await?;
+        Ok(outcome)
+    }
+
+    /// What the proposal keeps until it is applied, even if its client has gone.
+    fn guard(&self, memory: Option<Arc<MemoryReservation>>) -> Option<ProposalGuard> {
+        let slot = self.write.clone();
+        match memory {
+            Some(memory) => Some(Arc::new((slot, memory))),
+            None => slot.map(|slot| slot as ProposalGuard),
+        }
     }
 
     /// Makes room for the next write, and checks the quotas.
-    pub async fn applied(&mut self, actor: &Actor, outcome: &Outcome) -> Result<(), Status> {
+    async fn applied(&mut self, actor: &Actor, outcome: &Outcome) -> Result<(), Status> {
         if let Some(flow) = self.flow.filter(|_| outcome.events > 1) {
             self.admission
                 .writes
