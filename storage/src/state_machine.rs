@@ -277,11 +277,44 @@ impl StateMachine {
 
     /// Publishes a new view if any entry was applied.
     fn applied_batch(&mut self, outcomes: Vec<Applied>) -> AppliedBatch {
-        let view = match outcomes.is_empty() {
-            true => self.shared.view(),
-            false => self.publish(),
-        };
+        let before = self.shared.view();
+        if outcomes.is_empty() {
+            return AppliedBatch {
+                outcomes,
+                view: before,
+            };
+        }
+        self.assert_continues(&before, &outcomes);
+        drop(before);
+        let view = self.publish();
         AppliedBatch { outcomes, view }
+    }
+
+    /// Checks the state after a batch against the last published one, before any reader sees it.
+    fn assert_continues(&self, before: &ReadView, outcomes: &[Applied]) {
+        let state = &self.writer.state;
+        let index = |mark: Option<LogMark>| mark.map(|it| it.index);
+        assert!(
+            index(state.applied) > index(before.applied()),
+            "each entry is applied once"
+        );
+        assert!(
+            state.revision >= before.revision(),
+            "the revision never falls"
+        );
+        assert!(
+            state.compact_revision >= before.compact_revision(),
+            "a compaction is never undone"
+        );
+        assert!(
+            state.compact_revision <= state.revision.max(before.compact_revision()),
+            "only the past is compacted"
+        );
+        let first_events = outcomes.iter().find_map(|it| it.events.as_ref());
+        assert!(
+            first_events.is_none_or(|it| it.revision > before.revision()),
+            "a published revision gets no further events"
+        );
     }
 
     /// Plans and executes a step that deletes up to `rows_max` rows. A `rows_max` below four is

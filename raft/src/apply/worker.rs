@@ -80,6 +80,12 @@ impl ApplyWorker {
             entries.is_sorted_by(|one, next| one.log_id.index + 1 == next.log_id.index),
             "a chunk has no gaps"
         );
+        if let (Some(applied), Some(first)) = (self.machine.applied(), entries.first()) {
+            assert!(
+                first.log_id.index <= applied.index + 1,
+                "no entry is skipped between chunks"
+            );
+        }
         let stored: Result<Vec<_>, _> = entries
             .iter()
             .map(|it| stored_entry(it, &self.pending))
