@@ -12,7 +12,7 @@ use std::{collections::VecDeque, io, sync::Arc};
 /// The position of one record. The index keeps one position (16 bytes) in memory for each entry
 /// until the entry is purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct RecordPosition {
     /// The low 32 bits of the segment's sequence number.
     segment: u32,
     offset: u32,
@@ -29,7 +29,7 @@ pub struct Index {
     /// The segments, oldest first, without a gap.
     pub segments: VecDeque<Arc<Segment>>,
     /// The positions of consecutive entries, starting with the entry at index `base`.
-    positions: VecDeque<Position>,
+    positions: VecDeque<RecordPosition>,
     base: u64,
     /// Where the last record ends in its segment.
     pub end: u64,
@@ -63,7 +63,7 @@ impl Index {
                     self.base = id.index;
                 }
                 let (segment, offset, length, crc) = place;
-                self.positions.push_back(Position {
+                self.positions.push_back(RecordPosition {
                     segment: segment as u32,
                     offset: u32::try_from(offset).map_err(io::Error::other)?,
                     length,
@@ -90,13 +90,13 @@ impl Index {
     }
 
     /// The entry's position; `None` if the files don't hold it.
-    pub fn position(&self, index: u64) -> Option<Position> {
+    pub fn position(&self, index: u64) -> Option<RecordPosition> {
         let at = usize::try_from(index.checked_sub(self.base)?).ok()?;
         self.positions.get(at).copied()
     }
 
     /// The segment of a position.
-    pub fn segment(&self, position: &Position) -> Option<&Arc<Segment>> {
+    pub fn segment(&self, position: &RecordPosition) -> Option<&Arc<Segment>> {
         let front = self.segments.front()?.sequence as u32;
         self.segments
             .get(position.segment.wrapping_sub(front) as usize)
@@ -161,7 +161,7 @@ impl Index {
 /// A run of entries that can be fetched with a single file read.
 pub struct EntryRun {
     segment: Arc<Segment>,
-    positions: Vec<Position>,
+    positions: Vec<RecordPosition>,
 }
 
 impl EntryRun {
@@ -198,7 +198,7 @@ impl EntryRun {
         Ok(entries.first().expect("a stretch is never empty").log_id)
     }
 
-    fn takes(&self, next: &Position, bytes_max: u64) -> bool {
+    fn takes(&self, next: &RecordPosition, bytes_max: u64) -> bool {
         let first = self.positions[0];
         first.segment == next.segment
             && next.offset > first.offset

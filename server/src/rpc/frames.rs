@@ -17,7 +17,7 @@ pub fn prefix(length: usize) -> Result<[u8; PREFIX_LEN], Status> {
 
 /// Follows a stream of messages without storing the data.
 #[derive(Default)]
-pub struct Frames {
+pub struct MessageScanner {
     header: [u8; PREFIX_LEN],
     header_len: usize,
     /// Length of the current message.
@@ -36,7 +36,7 @@ pub struct FrameCounts {
     pub largest: usize,
 }
 
-impl Frames {
+impl MessageScanner {
     /// How many bytes of the current, incomplete message have arrived, including its prefix.
     pub fn unfinished(&self) -> usize {
         match self.rest {
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn bytes_of_an_incomplete_message_are_counted() {
-        let mut frames = Frames::default();
+        let mut frames = MessageScanner::default();
         let mut unfinished = |piece: &[u8]| {
             frames.read(piece);
             frames.unfinished()
@@ -103,7 +103,7 @@ mod tests {
     fn counts_do_not_depend_on_chunk_size() {
         let stream: Vec<u8> = [message(3), message(0), message(700)].concat();
         for size in 1..stream.len() {
-            let mut frames = Frames::default();
+            let mut frames = MessageScanner::default();
             let mut total = FrameCounts::default();
             for piece in stream.chunks(size) {
                 let seen = frames.read(piece);

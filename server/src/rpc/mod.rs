@@ -66,7 +66,7 @@ use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use http_body::Body;
 use limits::CallLimits;
-use recorder::{CallRecorder, Origin};
+use recorder::{CallRecorder, CallSource};
 use request_body::RequestBody;
 use response_body::CallBody;
 use router::{ServiceFuture, unknown_method};
@@ -244,7 +244,7 @@ impl RpcServer {
                 result: Default::default(),
             })
         });
-        recorder.origin = Origin {
+        recorder.origin = CallSource {
             remote: connection.remote,
             certificate: connection.certificate.clone(),
             credentials: credentials.clone(),

@@ -38,14 +38,14 @@ pub struct CallRecorder {
     /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
     /// The client.
-    pub origin: Origin,
+    pub origin: CallSource,
     /// The spans of the call, if it is sampled.
     pub trace: Option<Arc<CallTrace>>,
 }
 
 /// Where a call comes from, and where that is counted.
 #[derive(Default)]
-pub struct Origin {
+pub struct CallSource {
     /// `None` for a Unix socket.
     pub remote: Option<SocketAddr>,
     /// The common name of the client's certificate.
@@ -79,7 +79,7 @@ impl CallRecorder {
             finished: false,
             audit_entry: None,
             meter: None,
-            origin: Origin::default(),
+            origin: CallSource::default(),
             trace: None,
         }
     }

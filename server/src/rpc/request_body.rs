@@ -6,7 +6,7 @@
 
 use super::{
     call::{Call, check_memory, memory_refusal},
-    frames::{Frames, PREFIX_LEN},
+    frames::{MessageScanner, PREFIX_LEN},
 };
 use crate::{
     error::message_too_large,
@@ -30,7 +30,7 @@ pub struct RequestBody {
     /// `None` after the end.
     body: Option<axum::body::Body>,
     call: Arc<Call>,
-    frames: Frames,
+    frames: MessageScanner,
     message_max: usize,
     /// Received bytes that tonic doesn't get yet.
     withheld: BytesMut,
@@ -44,7 +44,7 @@ impl RequestBody {
         Self {
             body: Some(body),
             call,
-            frames: Frames::default(),
+            frames: MessageScanner::default(),
             message_max,
             withheld: BytesMut::new(),
             pinned: None,

@@ -4,7 +4,7 @@
 use super::{
     call::{Call, STREAM_MESSAGE_BYTES},
     codec::{YIELD_BYTES, length},
-    frames::Frames,
+    frames::MessageScanner,
     headers,
     large::LargeMessage,
     limits::{CallLimits, UnsentBuffers},
@@ -34,7 +34,7 @@ pub struct CallBody {
     /// tonic's body; `None` after its end.
     messages: Option<tonic::body::Body>,
     call: Arc<Call>,
-    frames: Frames,
+    frames: MessageScanner,
     is_compressed: bool,
     /// Only for a stream.
     stream: Option<(CallLimits, Arc<UnsentBuffers>)>,
@@ -55,7 +55,7 @@ impl CallBody {
     ) -> Self {
         Self {
             messages: Some(messages),
-            frames: Frames::default(),
+            frames: MessageScanner::default(),
             is_compressed,
             stream: call.method.streams.then(|| (limits, Arc::default())),
             call,

@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The position in the client's stream of frames.
-struct Frames {
+struct FrameCursor {
     /// How many bytes of the preface have been received.
     preface: usize,
     /// How many of the next bytes pass without inspection.
@@ -35,7 +35,7 @@ struct Frames {
     received: FrameCount,
 }
 
-impl Frames {
+impl FrameCursor {
     fn next(&mut self, bytes: &[u8]) -> Next {
         if self.preface < PREFACE.len() {
             let expected = &PREFACE[self.preface..];
@@ -81,7 +81,7 @@ impl Frames {
 /// completely or not at all, so that the filter's own frames stay whole.
 pub struct FrameFilter<S> {
     socket: S,
-    frames: Frames,
+    frames: FrameCursor,
     probes: Probes,
     backpressure: Backpressure,
     /// The filter's own frames for the client. They are sent when h2 flushes, which it does between
@@ -96,7 +96,7 @@ pub struct FrameFilter<S> {
 impl<S> FrameFilter<S> {
     /// Wraps a new connection.
     pub fn new(socket: S) -> Self {
-        let frames = Frames {
+        let frames = FrameCursor {
             preface: 0,
             unread: 0,
             is_http1: false,

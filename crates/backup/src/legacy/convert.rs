@@ -29,7 +29,7 @@ impl RestoreSet {
     ) -> anyhow::Result<Reached> {
         let mut reached = base.state();
         let mut position =
-            Position::new(moment, reached.point.revision, base.description.history_id);
+            ReplayProgress::new(moment, reached.point.revision, base.description.history_id);
         let mut converter = Converter::new(&snapshot::leases(&base.file)?);
         let downloads = repository.increments(self.increments.clone());
         let mut downloads = pin!(stream::iter(&self.increments).zip(downloads));
@@ -52,7 +52,7 @@ impl RestoreSet {
 
 /// Tracks how far a restore has advanced through the history after a full backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Position {
+struct ReplayProgress {
     moment: RestoreGoal,
     revision: i64,
     /// The ID of the history (sequence of revisions) that the full backup belongs to, if it is
@@ -75,7 +75,7 @@ struct RevisionRange {
     last: i64,
 }
 
-impl Position {
+impl ReplayProgress {
     /// Starts at `revision`, the last revision of a full backup.
     fn new(moment: RestoreGoal, revision: i64, history: Option<u64>) -> Self {
         Self {

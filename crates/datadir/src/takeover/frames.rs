@@ -47,7 +47,7 @@ const TAG_CRC: u8 = 2 << 3;
 const TAG_DATA: u8 = (3 << 3) | 2;
 
 /// Reads one file of the log in order.
-pub struct Frames {
+pub struct FrameReader {
     path: PathBuf,
     file: BufReader<fs::File>,
     bytes: u64,
@@ -93,7 +93,7 @@ enum Extent {
     Beyond,
 }
 
-impl Frames {
+impl FrameReader {
     /// Opens a file. `crc` is the checksum at the end of the previous file, or 0 for the first one.
     pub fn open(path: PathBuf, crc: u32, is_last: bool) -> anyhow::Result<Self> {
         let path_error = |error: io::Error| anyhow!("{}: {error}", path.display());

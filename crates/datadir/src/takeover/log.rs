@@ -1,8 +1,8 @@
 //! Reads etcd's raft log: member and cluster ID, hard state, and the positions of the entries.
 
 use super::{
-    frames::{Frames, decode, kind, read_again},
-    positions::{Position, Positions},
+    frames::{FrameReader, decode, kind, read_again},
+    positions::{EntryLocation, EntryLocations},
     source::{EntryId, files, number},
 };
 use anyhow::{anyhow, bail};
@@ -30,7 +30,7 @@ pub struct EtcdLog {
     /// covers. The log continues after that entry.
     pub received: Option<LogMark>,
     /// The positions of the entries.
-    pub positions: Positions,
+    pub positions: EntryLocations,
     /// The entry index in the name of the first file that was read. All entries after that index
     /// were read.
     pub begins: u64,
@@ -59,13 +59,13 @@ impl EtcdLog {
             state: HardState::default(),
             snapshot: None,
             received: None,
-            positions: Positions::beginning(begins),
+            positions: EntryLocations::beginning(begins),
             member_entries: Vec::new(),
         };
         let mut crc = 0;
         for (number, path) in files.iter().enumerate() {
             let is_last = number + 1 == files.len();
-            let mut frames = Frames::open(path.clone(), crc, is_last)?;
+            let mut frames = FrameReader::open(path.clone(), crc, is_last)?;
             while let Some(found) = frames.next(scan.positions.last())? {
                 let position = (number, found.offset);
                 let taken = scan.take(found.record.r#type, &found.record.data, position);
@@ -78,7 +78,7 @@ impl EtcdLog {
     }
 
     /// Reads an entry again.
-    pub fn entry(&self, position: &Position) -> anyhow::Result<Entry> {
+    pub fn entry(&self, position: &EntryLocation) -> anyhow::Result<Entry> {
         let (path, file) = &self.files[position.file];
         let record = read_again(path, file, position.offset)?;
         let entry = decode::<Entry>("an entry", &record.data);
@@ -87,7 +87,7 @@ impl EtcdLog {
 
     /// The checksum of the whole log up to an entry. The checksum identifies the log: a different
     /// log has a different checksum at the same entry.
-    fn checksum(&self, position: &Position) -> anyhow::Result<u32> {
+    fn checksum(&self, position: &EntryLocation) -> anyhow::Result<u32> {
         let (path, file) = &self.files[position.file];
         read_again(path, file, position.offset).map(|record| record.crc)
     }
@@ -151,7 +151,7 @@ struct Scan {
     /// snapshot came from another member, it supersedes the entries that it covers.
     snapshot: Option<LogMark>,
     received: Option<LogMark>,
-    positions: Positions,
+    positions: EntryLocations,
     member_entries: Vec<Entry>,
 }
 
@@ -218,7 +218,7 @@ impl Scan {
             self.positions.begin(snapshot);
             self.received = Some(snapshot);
         }
-        let position = Position {
+        let position = EntryLocation {
             term,
             file,
             offset,

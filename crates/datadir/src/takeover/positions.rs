@@ -4,7 +4,7 @@ use sternpost_storage::LogMark;
 
 /// The position of an entry in the log's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct EntryLocation {
     /// The term of the entry.
     pub term: u64,
     /// The number of the file.
@@ -17,15 +17,15 @@ pub struct Position {
 
 /// The positions of consecutive entries.
 #[derive(Debug)]
-pub struct Positions {
+pub struct EntryLocations {
     /// The entry directly before the first one, if it is known.
     before: Option<LogMark>,
     /// The index of the first entry, even if that entry doesn't exist yet.
     first: u64,
-    all: Vec<Position>,
+    all: Vec<EntryLocation>,
 }
 
-impl Positions {
+impl EntryLocations {
     /// An empty list whose first entry will have the index `first`.
     pub fn beginning(first: u64) -> Self {
         Self {
@@ -41,13 +41,13 @@ impl Positions {
     }
 
     /// The entries at or after `index`, each with its index.
-    pub fn from(&self, index: u64) -> impl Iterator<Item = (u64, &Position)> {
+    pub fn from(&self, index: u64) -> impl Iterator<Item = (u64, &EntryLocation)> {
         let skipped = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
         (self.first..).zip(&self.all).skip(skipped)
     }
 
     /// The position of the entry with this index, if it is in the list.
-    pub fn at(&self, index: u64) -> Option<&Position> {
+    pub fn at(&self, index: u64) -> Option<&EntryLocation> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.all.get(at)
     }
@@ -76,7 +76,7 @@ impl Positions {
 
     /// Adds an entry, replacing all existing entries with the same or a higher index. Returns false
     /// if there would be a gap before the new entry.
-    pub fn push(&mut self, index: u64, position: Position) -> bool {
+    pub fn push(&mut self, index: u64, position: EntryLocation) -> bool {
         if self.before.is_none() && self.all.is_empty() {
             // A file may begin with entries that overwrite entries of the previous file.
             self.first = index;
@@ -107,7 +107,7 @@ impl Positions {
             return false;
         }
         let followers = self.from(state.index + 1);
-        let followers: Vec<Position> = followers.map(|(_, position)| *position).collect();
+        let followers: Vec<EntryLocation> = followers.map(|(_, position)| *position).collect();
         self.begin(state);
         // Entries of an older term belong to a log that was overwritten.
         if followers
@@ -124,8 +124,8 @@ impl Positions {
 mod tests {
     use super::*;
 
-    fn at(term: u64) -> Position {
-        Position {
+    fn at(term: u64) -> EntryLocation {
+        EntryLocation {
             term,
             file: 0,
             offset: 0,
@@ -137,7 +137,7 @@ mod tests {
         LogMark { term, index }
     }
 
-    fn terms(positions: &Positions) -> Vec<(u64, u64)> {
+    fn terms(positions: &EntryLocations) -> Vec<(u64, u64)> {
         let all = positions.from(0);
         all.map(|(index, position)| (index, position.term))
             .collect()
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn new_leader_overwrites_conflicting_entries() {
-        let mut log = Positions::beginning(9);
+        let mut log = EntryLocations::beginning(9);
         for index in 7..10 {
             assert!(log.push(index, at(1)));
         }
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn received_snapshot_replaces_conflicting_entries() {
         let log = |terms: &[u64]| {
-            let mut log = Positions::beginning(1);
+            let mut log = EntryLocations::beginning(1);
             for (index, term) in (1..).zip(terms) {
                 assert!(log.push(index, at(*term)));
             }
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn local_snapshot_keeps_all_entries() {
-        let mut log = Positions::beginning(5);
+        let mut log = EntryLocations::beginning(5);
         assert!(!log.adopt_snapshot(mark(1, 2)));
         assert_eq!((log.last(), log.term_at(4)), (4, None));
         assert!(log.push(5, at(1)));

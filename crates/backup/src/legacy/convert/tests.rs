@@ -45,7 +45,7 @@ fn increment(first: i64, rows: Vec<ArchivedRow>) -> Increment {
 fn restored(moment: RestoreGoal, increments: &[Increment]) -> (Vec<String>, Vec<(i64, i64)>) {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Importer::create(&StorageOptions::at(dir.path())).unwrap();
-    let mut position = Position::new(moment, 1, None);
+    let mut position = ReplayProgress::new(moment, 1, None);
     let mut converter = Converter::new(&[]);
     let mut replay = Replay::new(snapshot::Compactions {
         finished: -1,
@@ -121,7 +121,7 @@ fn increments_may_overlap_and_belong_to_other_histories() {
 
 #[test]
 fn a_revision_that_is_not_archived_is_an_error() {
-    let mut position = Position::new(RestoreGoal::Revision(7), 3, None);
+    let mut position = ReplayProgress::new(RestoreGoal::Revision(7), 3, None);
     assert!(!position.is_reached());
     let increment = |last| Increment {
         first_revision: 4,
@@ -137,7 +137,7 @@ fn a_revision_that_is_not_archived_is_an_error() {
 
 #[test]
 fn a_missing_increment_is_an_error() {
-    let mut position = Position::new(RestoreGoal::Latest, 1, Some(HISTORY));
+    let mut position = ReplayProgress::new(RestoreGoal::Latest, 1, Some(HISTORY));
     for first in [2, 4] {
         position.advance(&increment(first, vec![row(first, "a", None)]));
     }
@@ -147,7 +147,7 @@ fn a_missing_increment_is_an_error() {
 
 #[test]
 fn an_increment_without_revisions_applies_only_at_its_position() {
-    let mut position = Position::new(RestoreGoal::Latest, 5, Some(HISTORY));
+    let mut position = ReplayProgress::new(RestoreGoal::Latest, 5, Some(HISTORY));
     assert_eq!(position.advance(&increment(5, vec![])), None);
     assert!(position.advance(&increment(6, vec![])).is_some());
     assert_eq!(position.end().unwrap(), 5);
@@ -155,7 +155,7 @@ fn an_increment_without_revisions_applies_only_at_its_position() {
 
 #[test]
 fn a_manual_backup_is_not_continued_by_one_of_two_histories() {
-    let mut position = Position::new(RestoreGoal::Latest, 1, None);
+    let mut position = ReplayProgress::new(RestoreGoal::Latest, 1, None);
     for history_id in [1, 2] {
         position.advance(&Increment {
             history_id,
