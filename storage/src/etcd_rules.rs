@@ -1,7 +1,7 @@
 //! The rules of etcd that the first feature level lacks. docs/internals/mixed.md lists them.
 //!
-//! A log that an earlier version has applied without them must replay unchanged. So they begin with
-//! a takeover by this version, or at a log entry.
+//! A stored log that was applied without them must replay unchanged. So they begin with a takeover,
+//! or at a log entry.
 
 /// Whether etcd members may apply the same log. That is so from the takeover of etcd's data until
 /// the next `DigestBase` command, which ends it at the same entry on all members.
@@ -10,15 +10,15 @@ pub enum EtcdMembers {
     /// There are none, and none can join.
     #[default]
     None,
-    /// There may be some, but an earlier version took the data over, and applied it by its own rules.
+    /// There may be some, but entries are applied by our own rules until one begins theirs.
     Ignored,
     /// There may be some, and entries are applied by their rules.
     Followed,
 }
 
 impl EtcdMembers {
-    /// The value of the row `meta::ETCD_MEMBERS` for [`Self::Followed`]. Earlier versions write an
-    /// empty one, and accept any.
+    /// The value of the row `meta::ETCD_MEMBERS` for [`Self::Followed`]. An empty value stands for
+    /// [`Self::Ignored`].
     pub(crate) const FOLLOWED_ROW: &[u8] = &[1];
 
     pub(crate) fn of_row(row: Option<&[u8]>) -> Self {

@@ -1,7 +1,8 @@
 //! The cluster's timeline and its ancestors, by which backups tell histories apart.
 //!
-//! The lineage travels in `MemberAttributes`. Earlier versions ignore that field, so the lineage is
-//! not part of the state digest, and no other state may depend on it.
+//! The lineage travels in `MemberAttributes`. A store may have applied that entry without
+//! recording it, so the lineage is not part of the state digest, and no other state may depend on
+//! it.
 
 use crate::{ReadView, StatePoint, cluster::ClusterState, mvcc::writer::Writer, schema::meta};
 use prost::Message as _;
@@ -28,7 +29,7 @@ fn is_new(cluster: &ClusterState) -> bool {
 }
 
 impl ReadView {
-    /// The cluster's timeline, followed by its ancestors. Empty if etcd or an earlier version
+    /// The cluster's timeline, followed by its ancestors. Empty if none is recorded, as when etcd
     /// founded the cluster.
     pub fn lineage(&self) -> &[Timeline] {
         &self.cluster().lineage

@@ -1,6 +1,6 @@
 //! The terms of the applied entries, by which members tell histories apart (docs/adr/0042).
 //!
-//! Earlier versions apply entries without recording their terms. So the list may have gaps, is not
+//! A store may have applied entries without recording their terms. So the list may have gaps, is not
 //! part of the state digest, and no other state may depend on it.
 
 mod compare;

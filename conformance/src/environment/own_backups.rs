@@ -28,8 +28,8 @@ impl OwnBackups {
         })
     }
 
-    /// The environment variables that enable backups. etcd and older Sternpost versions ignore
-    /// unknown variables, whereas they would reject the equivalent flags.
+    /// The environment variables that enable backups. etcd ignores unknown variables, whereas it
+    /// would reject the equivalent flags.
     #[must_use]
     pub fn variables(&self) -> [(String, PathBuf); 2] {
         let variable = |name: &str, value| (format!("ETCD_STERNPOST_BACKUP_{name}"), value);

@@ -56,8 +56,8 @@ fn refusal(cluster: &mut Cluster) -> String {
     line
 }
 
-/// Removes the file `member/handover`, which Sternpost writes when it takes over etcd's data. The
-/// directory then looks as if an older Sternpost, which didn't write that file, had taken it over.
+/// Removes the file `member/handover`, which Sternpost writes when it takes over etcd's data. A
+/// stored directory may lack that file.
 fn remove_marker(cluster: &Cluster) {
     let note = cluster.member(0).data_dir().join("member/handover");
     fs::remove_file(note).expect("each takeover leaves a note");

@@ -47,13 +47,13 @@ pub struct Description {
     /// they are still known when all data is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_hosts: Vec<String>,
-    /// The peer URLs of the cluster's members. Earlier versions don't record them.
+    /// The peer URLs of the cluster's members. Empty if the file doesn't record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peer_urls: Vec<String>,
     /// The terms up to the backup's state: an `internal::History` message in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<String>,
-    /// The public keys that the file is encrypted for. Earlier versions don't record them.
+    /// The public keys that the file is encrypted for; `None` if it doesn't record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recipients: Option<Recipients>,
 }
@@ -80,7 +80,7 @@ pub struct TimelineEnd {
     pub index: u64,
     /// The highest time in the names of its files.
     pub unix_millis: i64,
-    /// The time in its heartbeat. Earlier versions don't record it.
+    /// The time in its heartbeat; `None` if that wasn't recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_unix_millis: Option<i64>,
 }

@@ -140,8 +140,8 @@ impl Location {
         (!last.is_empty()).then_some((parent, last))
     }
 
-    /// The folder in which earlier versions kept the backups. They escaped characters such as `~`
-    /// and `ü` in its name.
+    /// A second folder that may hold backups. Characters such as `~` and `ü` are escaped in
+    /// its name.
     pub(crate) fn escaped_folder(&self) -> Path {
         match self {
             Self::Directory(_) => Path::default(),

@@ -132,7 +132,7 @@ impl Timeline {
                 .any(|host| older.join_hosts().any(|it| it == host));
         let since = self.lineage[0].began_unix_millis.max(older.last_millis());
         let is_young = self.last_millis().saturating_sub(since) < TRIAL_MILLIS;
-        // Earlier versions record no URLs.
+        // A description may lack the URLs.
         self.peer_urls().next().is_some() && !is_in_its_place && is_young
     }
 
@@ -154,7 +154,7 @@ impl Timeline {
             return false;
         };
         let now = self.end();
-        // Earlier versions record no heartbeat.
+        // A description may lack the heartbeat.
         let is_silent = match then.heartbeat_unix_millis {
             Some(then) => now.heartbeat_unix_millis == Some(then),
             None => now.heartbeat_unix_millis <= Some(newer.lineage[0].began_unix_millis),

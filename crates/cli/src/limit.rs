@@ -214,8 +214,7 @@ impl Remove {
 }
 
 impl Layer {
-    /// Narrows a removal to the rules of this layer. The client selects them, because a member of
-    /// version 0.2.0 would remove a rule of any layer.
+    /// Narrows a removal to the existing rules of this layer. Fails if there are none.
     fn narrow(self, request: &mut ChangeLimitsRequest, rules: &[LimitRule]) -> anyhow::Result<()> {
         let [mut removed, _] = resolve(request, rules, 0)?;
         removed.retain(|rule| match self {

@@ -12,7 +12,7 @@ pub enum DeprecatedFlag {
 }
 
 const RENAMED: [(&str, &str); 19] = [
-    // A Sternpost flag that had another name in earlier versions.
+    // A second name of our own flag, which the release afb52450 accepts.
     ("sternpost-patrol-rate", "sternpost-scrub-rate"),
     (
         "experimental-watch-progress-notify-interval",

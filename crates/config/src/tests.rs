@@ -34,7 +34,7 @@ fn refused(line: &str, variables: &[(&str, &str)]) -> (i32, String) {
 /// Existing command lines may contain any flag of a release, so all of those flags must still be
 /// accepted. The test file lists each flag up to afb52450, with its default.
 #[test]
-fn no_flag_of_an_earlier_version_is_missing() {
+fn no_released_flag_is_missing() {
     for line in include_str!("../testdata/flags-released.txt").lines() {
         let stop = load(&[format!("--{line}")], &[]).err();
         let is_known = !matches!(stop, Some(EarlyExit::Usage(_)));

@@ -18,7 +18,7 @@ const figure = (title, value, ...more) => card(title, h("div", { class: "figure"
 const minutesSince = (time) => number(Math.max(0, Math.round((Date.now() / 1000 - time) / 60)));
 const backupLine = (text, severity) => ({ summary: [{ title: "Backups", text, severity }] });
 
-/** The server's lines in the doctor's order. Behind a load balancer, an earlier version may answer. */
+/** The server's lines in the doctor's order. The previous release, which may answer, has none. */
 function summary(state, listed) {
   const [members, ...rest] = state.summary ?? [{ title: "Members", text: "unknown" }];
   const lines = [members, ...(listed.summary ?? backupLine("unknown").summary), ...rest];

@@ -52,11 +52,11 @@ families! {
         scrub_rounds: counter("sternpost_scrub_rounds_total");
         /// Instances of damaged data that scrubs or outgoing snapshots have found.
         scrub_damages: counter("sternpost_scrub_damages_total");
-        /// The same as sternpost_scrub_bytes, for dashboards of earlier versions.
+        /// The same as sternpost_scrub_bytes, under a second name.
         patrol_bytes: gauge("sternpost_patrol_bytes");
-        /// The same as sternpost_scrub_rounds_total, for dashboards of earlier versions.
+        /// The same as sternpost_scrub_rounds_total, under a second name.
         patrol_rounds: counter("sternpost_patrol_rounds_total");
-        /// The same as sternpost_scrub_damages_total, for alerts of earlier versions.
+        /// The same as sternpost_scrub_damages_total, under a second name.
         patrol_damages: counter("sternpost_patrol_damages_total");
     }
 }

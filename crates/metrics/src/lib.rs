@@ -187,7 +187,7 @@ mod tests {
 
     /// Users' dashboards and alerts depend on the metric names of the releases, up to afb52450.
     #[test]
-    fn no_metric_of_an_earlier_version_is_missing() {
+    fn no_released_metric_is_missing() {
         let metrics = Metrics::new(MetricsLevel::Extensive);
         for name in include_str!("../testdata/metrics-released.txt").lines() {
             let other = IntGauge::new(name, "A second metric with this name.").unwrap();

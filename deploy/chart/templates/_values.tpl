@@ -15,8 +15,9 @@ this first. Templates can't read values.yaml, so defaults.yaml links to it.
 {{/*
 Takes a section of the values, its defaults, the root context and the section's path. Helm deletes
 the default of an empty key. Here it gets its default back, unless the key is a switch or an optional
-setting. Switches added after version 0.1.0 get it too, because `helm upgrade --reuse-values` leaves
-out all newer keys. As in Bitnami's chart, a list or a map may be given as a template in a string.
+setting. The switches in $newerSwitches get it too, because a release may lack them:
+`helm upgrade --reuse-values` never adds a key. As in Bitnami's chart, a list or a map may be given
+as a template in a string.
 */}}
 {{- define "sternpost.completeSection" -}}
 {{- $values := first . -}}
@@ -55,7 +56,7 @@ out all newer keys. As in Bitnami's chart, a list or a map may be given as a tem
 
 {{/*
 Takes the root context and a value. Returns the value as JSON, with its templates expanded if they
-refer to the release. Other braces stay, as they did in version 0.1.0.
+refer to the release. Other braces stay, because they may be another program's template.
 */}}
 {{- define "sternpost.expanded" -}}
 {{- $text := toYaml (dict "value" (last .)) -}}

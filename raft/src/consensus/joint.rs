@@ -1,5 +1,5 @@
 //! Ends a joint configuration once it is committed. A change of voters begins one if the cluster may
-//! have etcd members (`types::etcd_change`). Version 0.1 used them for all changes of voters.
+//! have etcd members (`types::etcd_change`). A stored log may also end in one.
 
 use crate::{
     apply::Raft,

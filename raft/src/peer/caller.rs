@@ -84,7 +84,7 @@ pub(super) fn write_history(history: &History, metadata: &mut MetadataMap) {
     metadata.insert_bin(HISTORY, MetadataValue::from_bytes(&history.encode_to_vec()));
 }
 
-/// The caller's history. Empty if the caller runs an earlier version.
+/// The caller's history. Empty if the call carries none.
 pub(super) fn read_history(metadata: &MetadataMap) -> Result<History, Status> {
     let Some(value) = metadata.get_bin(HISTORY) else {
         return Ok(History::default());

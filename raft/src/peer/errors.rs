@@ -149,7 +149,7 @@ mod tests {
         assert!(is_removal_error(&removed));
         assert_eq!(PeerError::from(removed), PeerError::Removed);
         let with_writes = Status::from(PeerError::RemovedWithWrites);
-        assert!(is_removal_error(&with_writes), "as earlier versions see it");
+        assert!(is_removal_error(&with_writes), "it is a removal too");
         assert_eq!(PeerError::from(with_writes), PeerError::RemovedWithWrites);
         let policy = Status::permission_denied("RBAC: access denied");
         assert!(!is_removal_error(&policy));

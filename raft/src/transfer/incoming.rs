@@ -231,8 +231,8 @@ impl IncomingState {
     }
 }
 
-/// Removes a complete file unless it matches RocksDB's own checksums. A leader of an earlier version
-/// sends its files without that check.
+/// Removes a complete file unless it matches RocksDB's own checksums. The transfer's checksum shows
+/// only that these are the sender's bytes.
 fn verify_content(path: &Path) -> io::Result<()> {
     match snapshot::verify_file(path) {
         Err(Fault::DamagedFiles(text)) => {

@@ -10,7 +10,7 @@ use std::{
 /// The content of a log entry.
 #[derive(Clone, Debug)]
 pub enum EntryPayload {
-    /// An entry without content, with which etcd and earlier versions begin a term.
+    /// An entry without content, which begins a term that has no ID, such as one of etcd.
     Blank,
     /// The first entry of a leader's term. Terms repeat after a revert, but this random ID doesn't.
     /// Never 0.

@@ -420,8 +420,7 @@ impl Membership {
     }
 }
 
-/// The leader checks the URLs again, because the member that received the request may run an older
-/// version.
+/// The leader checks the URLs again, because a forwarded request is input from another process.
 fn check_urls(peer_urls: &[String]) -> Result<(), ApiError> {
     match peer_urls.is_empty() || peer_urls.iter().any(|url| Url::parse(url).is_err()) {
         true => Err(ApiError::MemberBadURLs),

@@ -122,8 +122,7 @@ impl CountedDial {
         let (inner, reached): Dialled = match Url::parse(target.as_deref().unwrap_or(url)) {
             Ok(parsed) if parsed.scheme.is_file() => (self.dial_file(&parsed).await?, None),
             Ok(parsed) => self.open_host(&parsed, source).await?,
-            // The member list may contain a URL that was accepted by an older version and would
-            // be rejected today.
+            // A stored member list may contain a URL that a request would be refused for.
             Err(_) => (Box::new(self.tls.dial(url).await?), None),
         };
         let counted = Counted {
@@ -319,7 +318,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         dial().dial(&format!("http://u:p@{address}")).await.unwrap();
-        // An older version may have stored an invalid URL like this one in the member list.
+        // A stored member list may contain an invalid URL like this one.
         let refused = dial().dial("http://${IP}:2380").await.err();
         assert!(refused.is_some());
     }

@@ -58,8 +58,8 @@ pub async fn run(prober: Arc<Prober>, proposer: Arc<Proposer>, published: Cancel
     }
 }
 
-/// The level can't rise in mixed mode, since etcd's snapshots would lose it. So a member whose data
-/// an earlier version has taken over begins etcd's rules by an entry, once no such version runs.
+/// The level can't rise in mixed mode, since etcd's snapshots would lose it. So a store that doesn't
+/// follow etcd's rules yet begins them by an entry, once all Sternpost members offer them.
 async fn begin_etcd_rules(prober: &Prober, proposer: &Proposer) {
     let (member, mut has_logged) = (&proposer.member, false);
     while member.mixed().is_some()

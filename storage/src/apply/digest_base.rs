@@ -26,7 +26,7 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, id: u64, etcd_term: u64)
         writer.overlay.delete_meta(meta::ETCD_MEMBERS);
         alarm::set_lifted(writer, None);
         (writer.cluster.takeover_id, writer.has_unsaved_terms) = (id, true);
-        // A leader that runs an earlier version doesn't set `etcd_term`.
+        // A stored entry may lack `etcd_term`.
         let takeover_terms = (etcd_term > 0).then_some(TakeoverTerms {
             committed_term: etcd_term,
             last_term: etcd_term,

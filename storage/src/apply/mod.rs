@@ -104,8 +104,7 @@ fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError>
 fn is_stale(command: &Command, term: u64) -> bool {
     let header = command.header.as_ref();
     let proposed = header.map_or(0, |header| header.proposed_in_term);
-    // Leaders running version 0.1 don't set `proposed_in_term` for a lease expiry, so check
-    // `expired_in_term` too.
+    // A stored lease expiry may lack `proposed_in_term`, so check `expired_in_term` too.
     let expired = match &command.verb {
         Some(Verb::LeaseRevoke(revoke)) => revoke.expired_in_term,
         _ => 0,

@@ -18,7 +18,7 @@ pub(super) fn choose(store: &Path, wanted: Option<Compression>) -> Result<Compre
     Ok(wanted.or(stored).unwrap_or(Compression::Lz4))
 }
 
-/// RocksDB saves its options in numbered files, and so did it in all earlier releases.
+/// Reads the compression from the numbered files in which RocksDB saves its options.
 fn stored(store: &Path) -> Option<Compression> {
     let numbered = fs::read_dir(store).ok()?.flatten().filter_map(|entry| {
         let name = entry.file_name();

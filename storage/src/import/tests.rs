@@ -590,7 +590,7 @@ fn the_newest_row_is_found_without_scanning_the_whole_history() {
     }
 }
 
-/// A leader that runs an earlier version doesn't set `etcd_term` in its `DigestBase` command.
+/// A stored `DigestBase` command may lack `etcd_term`.
 /// Members must then discard the takeover terms (the terms at which etcd's raft log ended).
 #[test]
 fn a_digest_base_without_an_etcd_term_removes_the_takeover_terms() {

@@ -125,7 +125,7 @@ fn defragmenting_reclaims_the_space_of_compacted_rows() {
 #[test]
 fn defragmenting_leaves_no_replaced_files() {
     let (_directory, options) = store();
-    // Earlier releases renamed replaced files, and deleted them slowly.
+    // A store may contain replaced files that RocksDB has renamed, but not deleted.
     let replaced = ["000900.blob.trash", "000901.sst.trash"].map(|name| options.path.join(name));
     for path in &replaced {
         let file = std::fs::File::create(path).unwrap();

@@ -126,7 +126,7 @@ impl Timeline {
         self.legacy.increments.clear();
     }
 
-    /// During a rolling upgrade, or after a downgrade, an earlier version may have written last.
+    /// Whether the newest state is in a file of format 1. A location may have files of both formats.
     pub(super) fn ends_in_format_1(&self) -> bool {
         let ran_until = self.heartbeat_millis().filter(|_| self.has_left_etcd());
         self.names().max().is_none_or(|newest| {

@@ -1,4 +1,4 @@
-//! Everything that is special about format 1: the backups of earlier versions and of etcd clusters.
+//! Everything that is special about format 1: backups without a timeline, such as those of etcd.
 //!
 //! Such files have neither a timeline nor log indexes, so they are ordered by the times in their
 //! names, and never combined with newer files in one restore. `files` merges them into a timeline's

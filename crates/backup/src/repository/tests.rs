@@ -330,7 +330,7 @@ async fn a_writer_without_keys_gets_those_of_its_cluster() {
     assert_eq!(recorded(CLUSTER).await.unwrap(), keys);
     assert_eq!(recorded("00000000000000ab").await.unwrap(), None);
 
-    // An earlier version doesn't record the keys.
+    // This description doesn't record the keys.
     let earlier = open_in(&dir, None);
     earlier
         .describe_upload(saved.name, &description(4))

@@ -85,7 +85,7 @@ impl<'a> PendingTakeover<'a> {
         make_dir(&self.log())
     }
 
-    /// Removes an unfinished log that Sternpost 0.1 wrote directly into the log directory. Without
+    /// Removes an unfinished log that an interrupted takeover has left in the log directory. Without
     /// a store, such a log contains nothing of value.
     pub(super) fn remove_old_log(&self) -> anyhow::Result<()> {
         remove_log(self.wal).map_err(|error| path_error(self.wal, &error))

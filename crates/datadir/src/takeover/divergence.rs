@@ -75,8 +75,8 @@ impl Divergence {
 }
 
 /// Compares etcd's files with our log and our store. Our log is in the same directory as etcd's
-/// log, and the store is in `state`. `known` is the saved takeover note. It may be missing, because
-/// older versions of Sternpost didn't write one.
+/// log, and the store is in `state`. `known` is the saved takeover note. It may be missing or
+/// unreadable.
 pub fn find_divergence(
     source: &EtcdMember,
     state: &Path,

@@ -49,7 +49,7 @@ impl Lockout {
             is_armed: AtomicBool::new(true),
         };
         let mut ours = LogReader::open(wal)?;
-        // An earlier version may have acknowledged and purged writes without locking.
+        // Without `locks_out` in the note, purged entries may include writes that locked nothing.
         let mut is_due =
             ours.range().start > lockout.last.index + 1 && !note.is_some_and(|note| note.locks_out);
         ours.each(&mut |entry| is_due = is_due || lockout.is_write(&entry))?;
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn purged_entries_lock_only_after_a_takeover_by_an_earlier_version() {
+    fn purged_entries_lock_only_if_the_note_lacks_locks_out() {
         for (purged, fields, locks) in [
             (9, "", false),
             (10, "", true),

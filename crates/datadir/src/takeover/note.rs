@@ -19,7 +19,7 @@ pub struct TakeoverNote {
     /// The last entry that was taken over.
     pub last: EntryId,
     pub(super) files: Vec<FileStamp>,
-    /// Whether the takeover was made by a version that locks etcd out at the first write.
+    /// Whether the first write since the takeover is certain to lock etcd out.
     #[serde(default)]
     pub locks_out: bool,
     /// Whether this member's HashKV has matched that of a majority since the takeover.

@@ -2,7 +2,7 @@
 //!
 //! Terms and indexes repeat after a restore, so a member's old log can seem to continue its restored
 //! store. A file in the store therefore repeats the IDs from the log's header. A store without that
-//! file, as earlier versions leave it, belongs to the log that it is next started with.
+//! file belongs to the log that it is next started with.
 
 use super::Stores;
 use crate::types::{Identity, OpenError};

@@ -30,7 +30,7 @@ pub(super) struct Table {
     pub bytes: u64,
     pub rows: u64,
     pub tombstones: u64,
-    /// The sum of [`crate::long_key_cost`] over its rows; 0 if an older version wrote it.
+    /// The sum of [`crate::long_key_cost`] over its rows; 0 if the file doesn't record it.
     pub key_cost: u64,
     /// The number of the oldest blob file that the table refers to; 0 for none.
     pub oldest_blob: u64,

@@ -1,7 +1,7 @@
 //! Answers "Is my data safe?" in a few lines. The command `doctor` computes the summary from all
 //! members that it has checked, and a member computes it for its console.
 //!
-//! The observations may come from etcd or from an earlier version, so any fact may be unknown.
+//! The observations may come from etcd or from the previous release, so any fact may be unknown.
 
 mod backups;
 #[cfg(test)]
