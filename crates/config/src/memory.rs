@@ -152,19 +152,9 @@ impl Format for MemorySize {
 
 /// Parses a number of bytes as the memory limit does, without its minimum.
 pub fn bytes(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = &text[number.len()..];
-    let unit = unit.strip_suffix('b').unwrap_or(unit);
-    let (base, prefix) = match unit.strip_suffix('i') {
-        Some(prefix) => (1024_f64, prefix),
-        None => (1000.0, unit),
-    };
-    let power = ["", "k", "m", "g", "t"]
-        .iter()
-        .position(|it| *it == prefix)?;
-    let bytes = number.trim_end().parse::<f64>().ok()? * base.powi(power as i32);
-    (0.0..1e18).contains(&bytes).then_some(bytes.ceil() as u64)
+    let bytes = parse_size::parse_size(text.trim()).ok();
+    // Sums of a few sizes must not overflow.
+    bytes.filter(|bytes| *bytes < 10_u64.pow(18))
 }
 
 #[cfg(test)]
