@@ -259,9 +259,6 @@ fn word(path: &Path) -> String {
 
 /// Makes a text one word for a shell.
 fn quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:=,@+%".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    let word = shlex::Quoter::new().allow_nul(true).quote(text);
+    word.expect("only a NUL byte can be refused").into_owned()
 }
