@@ -154,12 +154,11 @@ impl TraceService for Exports {
 
 impl Span {
     fn new(span: &otlp::Span, resource: &[KeyValue]) -> Self {
-        let hex = |id: &[u8]| -> String { id.iter().map(|byte| format!("{byte:02x}")).collect() };
         let code = span.status.as_ref().map(|status| status.code());
         Self {
-            trace: hex(&span.trace_id),
-            id: hex(&span.span_id),
-            parent: hex(&span.parent_span_id),
+            trace: hex::encode(&span.trace_id),
+            id: hex::encode(&span.span_id),
+            parent: hex::encode(&span.parent_span_id),
             name: span.name.clone(),
             kind: span.kind,
             failed: code == Some(otlp::status::StatusCode::Error),

@@ -21,7 +21,7 @@ use crate::{
     upload::{Upload, Uploaded, compressor},
 };
 use anyhow::{Context as _, anyhow};
-use aws_lc_rs::digest::{self, Digest};
+use aws_lc_rs::digest;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use object_store::{GetResult, ObjectStoreExt as _, PutPayload, path::Path};
@@ -448,7 +448,7 @@ impl Repository {
         while let Some(part) = parts.try_next().await.map_err(store_error)? {
             digest.update(&part);
         }
-        Ok(hex(&digest.finish()) == expected)
+        Ok(hex::encode(digest.finish()) == expected)
     }
 
     fn path(&self, cluster: &str, name: &str) -> Path {
@@ -488,16 +488,6 @@ fn unless_forbidden<T: Default>(result: anyhow::Result<T>) -> anyhow::Result<T> 
         Err(error) if is_forbidden(&error) => Ok(T::default()),
         result => result,
     }
-}
-
-/// Formats a SHA-256 as in a backup's metadata.
-#[must_use]
-pub fn hex(digest: &Digest) -> String {
-    digest
-        .as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A multipart upload of a file that is produced piece by piece. The file may be compressed and
 //! then encrypted on the way.
 
-use crate::{encryption::Cipher, error::store_error, repository::hex};
+use crate::{encryption::Cipher, error::store_error};
 use aws_lc_rs::digest::{self, Context};
 use bytes::Bytes;
 use object_store::{MultipartUpload, WriteMultipart};
@@ -102,7 +102,7 @@ impl Upload {
         self.writer.finish().await.map_err(store_error)?;
         Ok(Uploaded {
             bytes: self.bytes,
-            sha256: hex(&self.digest.finish()),
+            sha256: hex::encode(self.digest.finish()),
         })
     }
 

@@ -64,7 +64,7 @@ fn pieces(secret: &str) -> impl Iterator<Item = &str> {
 fn forms(piece: &str) -> [String; 5] {
     let numbers = piece.bytes().map(|byte| byte.to_string());
     let numbers: Vec<String> = numbers.collect();
-    let hex = piece.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(piece);
     [
         piece.to_owned(),
         BASE64_STANDARD
