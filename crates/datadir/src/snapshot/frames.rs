@@ -3,6 +3,8 @@
 //! The series ends at the first bytes that begin no frame, as it does for `gzip -d`. Tapes and `dd`
 //! pad a file with zeros, and `kubectl run` appends a line of text. If damage ends the series early,
 //! the snapshot is shorter than its header says, or lacks its SHA-256.
+//!
+//! `MultiGzDecoder` and `zstd::Decoder` fail on such padding, and stopping before it skips their checksums.
 
 use flate2::bufread::GzDecoder;
 use std::{

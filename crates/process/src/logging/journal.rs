@@ -4,6 +4,8 @@
 //! An entry is one datagram. An entry that is too long for a datagram is written to a sealed
 //! in-memory file, and the file descriptor is sent. If journald can't be reached, the line goes to
 //! stderr.
+//!
+//! `tracing-journald` would bypass the redaction, and `libsystemd` adds five crates to the build.
 
 use rustix::{
     fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create},

@@ -1,5 +1,7 @@
 //! Messages to the service manager (`Type=notify`): startup progress and readiness. Without the
 //! variable `NOTIFY_SOCKET` nothing is sent.
+//!
+//! `sd-notify` lacks abstract sockets, and neither it nor `libsystemd` has a timeout for sending.
 
 use std::{
     env,
