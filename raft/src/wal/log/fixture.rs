@@ -35,6 +35,10 @@ pub struct DiskState {
     pub write_bytes_max: Option<usize>,
     /// The minimum duration of a sync.
     pub sync_latency: Duration,
+    /// After this many further syncs, each one fails.
+    pub syncs_left: Option<usize>,
+    /// The bytes of all writes that a sync has covered.
+    pub synced: Vec<u8>,
     /// The size of each file that the log has tried to create.
     pub requested: Vec<u64>,
     pub reads: usize,
@@ -90,6 +94,7 @@ impl Files for Disk {
         Ok(Arc::new(DiskFile {
             file: self.files.open(name)?,
             state: self.state.clone(),
+            unsynced: Mutex::default(),
         }))
     }
 
@@ -113,6 +118,8 @@ impl Files for Disk {
 struct DiskFile {
     file: Arc<dyn File>,
     state: Arc<Mutex<DiskState>>,
+    /// The bytes of the writes since the last sync.
+    unsynced: Mutex<Vec<u8>>,
 }
 
 impl File for DiskFile {
@@ -130,16 +137,21 @@ impl File for DiskFile {
         if state.write_bytes_max.is_some_and(|max| bytes.len() > max) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        match state.write_error.take() {
-            Some(kind) => Err(kind.into()),
-            None => self.file.write_all_at(bytes, offset),
+        if let Some(kind) = state.write_error.take() {
+            return Err(kind.into());
         }
+        self.unsynced.lock().extend_from_slice(bytes);
+        self.file.write_all_at(bytes, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         state.syncs += 1;
         thread::sleep(state.sync_latency);
+        if let Some(left) = &mut state.syncs_left {
+            *left = left.checked_sub(1).ok_or(io::ErrorKind::Other)?;
+        }
+        state.synced.append(&mut self.unsynced.lock());
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    types::{TypeConfig, Vote, log_id},
+    types::{Data, EntryPayload, TypeConfig, Vote, log_id},
     wal::{
         files::Files as _,
         log::{
@@ -57,6 +57,33 @@ fn appends_and_votes_are_acknowledged_while_the_rest_of_their_batch_waits_for_sp
     let appends = [written, half_written].map(|it| it.now_or_never().unwrap().unwrap().is_ok());
     let votes = [early_vote, late_vote].map(|it| it.now_or_never().unwrap().unwrap().is_ok());
     assert_eq!((appends, votes), ([true, false], [true, false]));
+}
+
+#[test]
+fn an_append_is_acknowledged_only_after_its_sync_also_across_segments() {
+    let payload = |index: u64| vec![b'a' + index as u8; 1000];
+    // The batch takes three segments. Each round lets one more of its syncs succeed.
+    for syncs in 0..=3 {
+        let log = TestLog::new();
+        log.disk.state().syncs_left = Some(syncs);
+        let appends = Vec::from_iter((0..8).map(|index| {
+            let (done, result) = TypeConfig::oneshot();
+            let mut entry = entry(index, 0);
+            entry.payload = EntryPayload::Normal(Data::from_encoded(payload(index).into()));
+            let entries = std::iter::once(entry);
+            log.wal.append(entries, IOFlushed::signal(done)).unwrap();
+            result
+        }));
+        let has_succeeded = log.wal.turn();
+        let synced = log.disk.state().synced.clone();
+        for (index, result) in (0..).zip(appends) {
+            let is_acknowledged = result.now_or_never().unwrap().unwrap().is_ok();
+            let payload = payload(index);
+            let is_synced = synced.windows(payload.len()).any(|it| it == payload);
+            assert_eq!(is_acknowledged, is_synced, "entry {index}, {syncs} syncs");
+        }
+        assert_eq!(has_succeeded, syncs == 3, "{syncs} syncs");
+    }
 }
 
 #[test]
