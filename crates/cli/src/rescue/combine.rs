@@ -134,3 +134,58 @@ fn has_led_to(log: &IntactLog, directory: &Directory) -> Result<bool, Fault> {
         Kinship::Unknown => log.may_have_led_to(&directory.store()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rescue::history::tests::backups;
+    use std::path::Path;
+    use sternpost_datadir::inventory::Inventory;
+    use sternpost_proto::internal::{Blank, LogEntry, LogId, log_entry::Payload};
+    use sternpost_raft::{Identity, LogBuilder};
+    use sternpost_storage::layout;
+
+    const CLUSTER: u64 = 7;
+    /// The last entry in the backups.
+    const BACKED_UP: LogMark = LogMark { term: 1, index: 2 };
+
+    /// A directory without a store, whose log has the last entry of the backups, and then entries of
+    /// these terms.
+    fn log_only(member: &Path, member_id: u64, terms: &[u64]) -> Directory {
+        let identity = Identity {
+            member_id,
+            cluster_id: CLUSTER,
+        };
+        let before = LogMark { term: 1, index: 1 };
+        let mut log = LogBuilder::begin(&layout::log(member, None), identity, before).unwrap();
+        let entry = |(index, &term)| LogEntry {
+            log_id: Some(LogId { term, index }),
+            payload: Some(Payload::Blank(Blank::default())),
+        };
+        let entries = (BACKED_UP.index..).zip([&BACKED_UP.term].into_iter().chain(terms));
+        log.append(entries.map(entry).collect()).unwrap();
+        let last_term = terms[terms.len() - 1];
+        log.finish(last_term, member_id, Some(BACKED_UP)).unwrap();
+        let inventory = Inventory::of(member, None).unwrap();
+        Directory::read(member, inventory, None).unwrap().0
+    }
+
+    #[test]
+    fn of_two_logs_that_continue_the_backups_the_later_term_wins() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut all = [
+            log_only(dirs[0].path(), 1, &[1, 1, 1]),
+            log_only(dirs[1].path(), 2, &[2]),
+        ];
+        for later in [1, 0] {
+            let (name, base) = ("backups".to_owned(), Base::Backups(0));
+            let mut archive = Candidate::new(name, base, Condition::Backups, backups(&[1, 1]));
+            archive.history.cluster_id = CLUSTER;
+            add_tail(&all, &[], &mut archive);
+            let tail = archive.tail.map(|it| (it.after, it.end));
+            assert_eq!(tail, Some((BACKED_UP, LogMark { term: 2, index: 3 })));
+            assert_eq!(archive.logs, [later]);
+            all.reverse();
+        }
+    }
+}
