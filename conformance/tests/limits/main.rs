@@ -4,6 +4,7 @@ mod cgroups;
 mod descriptors;
 mod http2;
 mod instructions;
+mod large_revision;
 mod loads;
 mod memory;
 mod priority;
