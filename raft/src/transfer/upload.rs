@@ -4,7 +4,10 @@
 //! A file is completed only if it matches RocksDB's own checksums. So a leader finds its damage
 //! itself, and passes it on to no version of the receiver.
 
-use crate::state::{LogPin, Snapshots};
+use crate::{
+    state::{LogPin, Snapshots},
+    types::Observer,
+};
 use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
@@ -69,17 +72,20 @@ fn store_error(fault: Fault) -> io::Error {
     }
 }
 
+/// Tells the observer if a transfer has failed because a file of the store is damaged or unreadable.
+fn report_damage(observer: &dyn Observer, error: &io::Error) {
+    if error.kind() == io::ErrorKind::InvalidData || error.raw_os_error() == Some(libc::EIO) {
+        observer.store_damaged(&error.to_string());
+    }
+}
+
 impl Upload {
     /// Copies the store and sends its files. This call blocks, and returns early if the receiver
     /// stops accepting chunks.
     pub(super) fn run(self) -> io::Result<()> {
         let observer = self.snapshots.observer();
-        self.send_store().inspect_err(|error| {
-            if error.kind() == io::ErrorKind::InvalidData || error.raw_os_error() == Some(libc::EIO)
-            {
-                observer.store_damaged(&error.to_string());
-            }
-        })
+        self.send_store()
+            .inspect_err(|error| report_damage(&*observer, error))
     }
 
     /// If the log entries that follow the snapshot have been purged, the receiver does not install
@@ -213,4 +219,61 @@ impl ChunkSender {
 fn is_prefix(path: &Path, part: &SnapshotPart) -> io::Result<bool> {
     let found = snapshot::checksum(path, part.bytes, &mut |_| Ok(()))?;
     Ok(found == (part.bytes, part.crc32c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    #[derive(Default)]
+    struct DamageObserver(AtomicBool);
+
+    impl Observer for DamageObserver {
+        fn store_damaged(&self, _: &str) {
+            self.0.store(true, Relaxed);
+        }
+
+        fn fatal(&self, text: &str) {
+            panic!("{text}");
+        }
+    }
+
+    #[test]
+    fn a_read_error_or_a_wrong_checksum_marks_the_store_as_damaged() {
+        for (error, is_damage) in [
+            (io::Error::from_raw_os_error(libc::EIO), true),
+            (store_error(Fault::DamagedFiles("checksum".into())), true),
+            (io::Error::from_raw_os_error(libc::ENOSPC), false),
+            (io::Error::from_raw_os_error(libc::EMFILE), false),
+            (gone(()), false),
+        ] {
+            let observer = DamageObserver::default();
+            report_damage(&observer, &error);
+            assert_eq!(observer.0.into_inner(), is_damage, "{error}");
+        }
+    }
+
+    /// `report_damage` decides by that code.
+    #[test]
+    fn a_read_error_keeps_its_code() {
+        let (uploads, _receiver) = mpsc::channel(1);
+        let mut sender = ChunkSender {
+            uploads,
+            pace: Arc::default(),
+            sent: 0,
+        };
+        // A directory can be opened, but not read.
+        let dir = tempfile::tempdir().unwrap();
+        for have in [
+            None,
+            Some(SnapshotPart {
+                bytes: 1,
+                ..Default::default()
+            }),
+        ] {
+            let error = sender.file(0, dir.path(), have.as_ref()).unwrap_err();
+            assert_eq!(error.raw_os_error(), Some(libc::EISDIR), "{error}");
+        }
+    }
 }
