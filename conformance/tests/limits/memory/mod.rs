@@ -6,6 +6,7 @@ mod deletions;
 mod fillers;
 mod limit;
 mod long_keys;
+mod lowered;
 mod reads;
 mod resize;
 mod roles;
