@@ -279,6 +279,25 @@ async fn a_closed_port_is_no_evidence_while_a_firewall_makes_callbacks_necessary
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_callback_is_asked_for_at_once_if_all_attempts_have_failed() {
+    let patience = crate::types::Timing::new(SECOND).callback();
+    let refused = Some(io::ErrorKind::ConnectionRefused);
+    // Without an error, the attempt to reach a name hangs.
+    for (dial_error, expected) in [
+        (refused, Duration::ZERO..REDIAL_INTERVAL),
+        (None, patience..SECOND),
+    ] {
+        let (hosts, transport) = Hosts::with(&[(1, (MEMBER, Duration::ZERO))]);
+        *hosts.dial_error.lock() = dial_error;
+        *hosts.calls_back.lock() = true;
+        let begun = Instant::now();
+        assert_eq!(call(&transport, &["name"], Purpose::Snapshot).await, Ok(1));
+        let took = begun.elapsed();
+        assert!(expected.contains(&took), "{dial_error:?}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_removal_counts_only_at_a_listed_url() {
     let (hosts, transport) = Hosts::with(&[(FORCED, (MEMBER, Duration::ZERO))]);
     let _kept = transport.member_connection(Route {
