@@ -4,7 +4,7 @@
 
 mod nodes;
 
-use nodes::{leading, options, put};
+use nodes::{NodeDir, leading, options, put};
 
 /// The names of the running threads that were started by a node.
 fn node_threads() -> Vec<String> {
@@ -36,7 +36,7 @@ async fn nodes_leave_no_thread() {
 }
 
 async fn of_a_node_that_was_shut_down_or_dropped() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let running = ["apply", "housekeeper", "raft", "raft-log", "watchdog"];
     assert_eq!(node_threads(), running);
@@ -54,7 +54,7 @@ async fn of_a_node_that_was_shut_down_or_dropped() {
 }
 
 async fn of_a_node_that_could_not_start() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let mut options = options(dir.path());
     options.bootstrap = sternpost_raft::Bootstrap::New {
         identity: nodes::identity(),

@@ -3,7 +3,7 @@
 
 use crate::{
     fake_peer::FakePeer,
-    nodes::{Faults, identity, leading, member, options, put},
+    nodes::{Faults, NodeDir, identity, leading, member, options, put},
 };
 use std::{
     path::Path,
@@ -36,7 +36,7 @@ fn two(dir: &Path, other: &FakePeer, faults: &Arc<Faults>) -> NodeOptions {
 /// Without the backoff, the leader would send the same entries again at once, in a busy loop.
 #[tokio::test]
 async fn leader_backs_off_from_a_follower_that_lost_acknowledged_entries() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let (dir, other) = (NodeDir::new(), FakePeer::default());
     let faults = Arc::new(Faults::default());
     other.0.grants_votes.store(true, Ordering::Relaxed);
     let node = leading(two(dir.path(), &other, &faults)).await;
@@ -114,7 +114,7 @@ async fn end(node: RaftNode) {
 /// gives no vote until the newer data is restored.
 #[tokio::test]
 async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let (dir, other) = (NodeDir::new(), FakePeer::default());
     let (data, old, new) = (
         dir.path().join("data"),
         dir.path().join("old"),
@@ -168,7 +168,7 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
 /// leader, which begins anew at a start, must not keep it from recording the vote.
 #[tokio::test]
 async fn a_restarted_follower_adopts_the_newest_vote_of_the_others() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let (dir, other) = (NodeDir::new(), FakePeer::default());
     let options = || NodeOptions {
         election_timeout: TIMEOUT,
         ..two(dir.path(), &other, &Arc::default())

@@ -1,7 +1,7 @@
 //! Tests of members whose data was taken over from different runs of etcd. Member 1 is real, and the
 //! test acts as its leader, member 2.
 
-use crate::nodes::{self, Faults, command, identity, member, options, until};
+use crate::nodes::{self, Faults, NodeDir, command, identity, member, options, until};
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 use std::{path::Path, sync::Arc};
@@ -46,7 +46,7 @@ fn taken_over(dir: &Path, faults: &Arc<Faults>) -> RaftNode {
 
 /// Runs a test. The node is started outside the runtime, because `LogBuilder` has its own.
 fn with_member(test: impl AsyncFnOnce(&RaftNode, &Faults)) {
-    let (dir, faults) = (tempfile::tempdir().unwrap(), Arc::default());
+    let (dir, faults) = (NodeDir::new(), Arc::default());
     let node = taken_over(dir.path(), &faults);
     nodes::runtime().block_on(async {
         test(&node, &faults).await;

@@ -3,7 +3,7 @@
 
 use crate::{
     fake_peer::FakePeer,
-    nodes::{identity, member, options, put, until, value_of},
+    nodes::{NodeDir, identity, member, options, put, until, value_of},
 };
 use prost::Message as _;
 use std::{
@@ -76,7 +76,7 @@ async fn stop(node: &RaftNode) {
 /// Until it commits an entry of its own term, a leader's commit index may lack acknowledged writes.
 #[tokio::test]
 async fn a_leader_that_has_not_committed_yet_gives_no_stale_read_index() {
-    let (dir, others) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let (dir, others) = (NodeDir::new(), FakePeer::default());
     *others.0.last_ack.lock() = Some(pb::Acknowledged::default());
     others.0.is_log_stalled.store(true, Relaxed);
     let node = RaftNode::open(NodeOptions {

@@ -2,7 +2,7 @@
 
 use crate::{
     fake_peer::FakePeer,
-    nodes::{Faults, command, identity, leading, member, options, until},
+    nodes::{Faults, NodeDir, command, identity, leading, member, options, until},
 };
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use std::{sync::Arc, time::Duration};
@@ -14,7 +14,6 @@ use sternpost_raft::{
     peer::{Caller, Origin, PeerError},
 };
 use sternpost_storage::MemberId;
-use tempfile::TempDir;
 use tokio::time::timeout;
 
 /// So long that the member never campaigns.
@@ -24,7 +23,7 @@ const FIRST_ID: u64 = 11;
 
 /// The surroundings of member 1.
 struct Site {
-    dir: TempDir,
+    dir: NodeDir,
     others: FakePeer,
     faults: Arc<Faults>,
 }
@@ -34,7 +33,7 @@ impl Site {
         let others = FakePeer::default();
         *others.0.last_ack.lock() = Some(pb::Acknowledged::default());
         Self {
-            dir: tempfile::tempdir().unwrap(),
+            dir: NodeDir::new(),
             others,
             faults: Arc::default(),
         }
@@ -380,7 +379,7 @@ async fn a_forced_member_has_left_the_old_history_before_it_answers() {
 
 #[tokio::test]
 async fn a_lease_is_a_write_that_a_remover_may_lack() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let publish = || command(Verb::MemberAttributes(pb::MemberAttributes::default()));
     node.propose(publish()).await.unwrap();
@@ -399,7 +398,7 @@ async fn a_lease_is_a_write_that_a_remover_may_lack() {
 
 #[tokio::test]
 async fn callers_without_term_ids_are_told_apart_by_their_timelines() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let timeline = |(id, cause): (u64, Cause)| pb::Timeline {
         id,

@@ -1,6 +1,7 @@
 //! Runs three real members in one process. They use RocksDB and logs on disk, and communicate by
 //! gRPC over loopback connections that tests can cut.
 
+use crate::nodes::{NodeDir, STOP_LIMIT, runtime};
 use futures_util::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -24,7 +25,6 @@ use sternpost_raft::{
     peer::{Caller, Connection, Dial, GrpcTransport, PlainTcp, Purpose, Route},
 };
 use sternpost_storage::{Applied, Entry, StorageOptions};
-use tempfile::TempDir;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket},
@@ -183,7 +183,7 @@ impl Observer for GateObserver {
 pub struct Cluster {
     pub links: Links,
     apply_gates: Vec<ApplyGate>,
-    dirs: Vec<TempDir>,
+    dirs: Vec<NodeDir>,
     ports: Vec<u16>,
     nodes: Vec<Option<RaftNode>>,
 }
@@ -199,7 +199,7 @@ impl Cluster {
         let mut cluster = Self {
             links: Links::default(),
             apply_gates: (0..members).map(|_| ApplyGate::default()).collect(),
-            dirs: (0..members).map(|_| tempfile::tempdir().unwrap()).collect(),
+            dirs: (0..members).map(|_| NodeDir::new()).collect(),
             ports,
             nodes: vec![None; members],
         };
@@ -362,14 +362,16 @@ impl Cluster {
     }
 }
 
-/// A node that still runs would fail when its directory is deleted, and abort the process.
+/// Stops the members of a failed test, also those of which its tasks still have a handle.
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let is_stopped = self.nodes.iter().all(Option::is_none);
-        assert!(
-            is_stopped || std::thread::panicking(),
-            "the test must end with `stop_all`"
-        );
+        self.apply_gates.iter().for_each(|gate| gate.set(false));
+        // If the time runs out, the directories stay.
+        let stop = async { drop(tokio::time::timeout(STOP_LIMIT, self.stop_all()).await) };
+        // The test's own thread is inside a runtime, where it can't wait.
+        std::thread::scope(|scope| {
+            scope.spawn(|| runtime().block_on(stop));
+        });
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::{
     fake_peer::FakePeer,
-    nodes::{identity, member, options, until},
+    nodes::{NodeDir, identity, member, options, until},
 };
 use std::{
     path::Path,
@@ -62,7 +62,7 @@ async fn follower(dir: &Path, others: &FakePeer) -> (RaftNode, Instant) {
 #[tokio::test]
 async fn no_vote_is_granted_within_the_hold() {
     for is_early in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = NodeDir::new();
         let (node, sent) = follower(dir.path(), &FakePeer::default()).await;
         let request = pb::VoteRequest {
             vote: vote(TERM + 1, 3, false),
@@ -90,7 +90,7 @@ async fn no_vote_is_granted_within_the_hold() {
 
 #[tokio::test]
 async fn no_campaign_begins_within_the_hold() {
-    let (dir, others) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let (dir, others) = (NodeDir::new(), FakePeer::default());
     let (node, sent) = follower(dir.path(), &others).await;
     others.0.grants_votes.store(true, Relaxed);
     until(|| node.term() > TERM).await;

@@ -1,7 +1,7 @@
 //! Membership changes on a single running member. The other members are in the membership, but they
 //! do not run.
 
-use crate::nodes::{self, Faults, leading, options, put, until, value_of};
+use crate::nodes::{self, Faults, NodeDir, leading, options, put, until, value_of};
 use std::{
     net::TcpListener,
     path::Path,
@@ -37,7 +37,7 @@ fn members(node: &RaftNode) -> Vec<(u64, bool)> {
 
 #[tokio::test]
 async fn a_learner_is_added_and_permanently_removed() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     assert!(node.is_alone());
     let index = node.change_membership(learner(2)).await.unwrap();
@@ -97,7 +97,7 @@ async fn a_learner_is_added_and_permanently_removed() {
 
 #[tokio::test]
 async fn without_its_quorum_a_member_is_stuck_until_a_new_cluster_is_forced() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     node.propose(put("key", "value")).await.unwrap();
     let second = MembershipChange::Add {
@@ -147,7 +147,7 @@ async fn without_its_quorum_a_member_is_stuck_until_a_new_cluster_is_forced() {
 
 #[tokio::test]
 async fn a_joining_member_never_bootstraps_a_cluster() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let identity = Identity {
         member_id: 5,
         cluster_id: 9,
@@ -194,7 +194,7 @@ async fn a_voter_that_lost_its_log_refuses_to_vote() {
         addressee_has_run,
         ..Default::default()
     };
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let faults = Arc::new(Faults::default());
     let node = RaftNode::open(two(&dir.path().join("new"), &faults)).unwrap();
     let granted = node.endpoint().vote(&caller, request(5, false)).await;
@@ -225,7 +225,7 @@ async fn a_voter_that_lost_its_log_refuses_to_vote() {
 /// The test acts as a leader that appends a joint configuration and then disappears.
 #[tokio::test]
 async fn a_change_in_joint_state_is_completed_by_the_next_leader() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = RaftNode::open(NodeOptions {
         bootstrap: Bootstrap::New {
             identity: nodes::identity(),
@@ -283,7 +283,7 @@ async fn reconnects_to_a_failing_peer_pause_between_attempts() {
         }
         times[ATTEMPTS - 1] - times[0]
     });
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let mut options = options(dir.path());
     options.transport = Arc::new(GrpcTransport::plain(options.election_timeout));
     let node = leading(options).await;

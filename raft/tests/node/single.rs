@@ -1,8 +1,8 @@
 //! Tests a real node, which runs openraft with the log on disk and RocksDB.
 
 use crate::nodes::{
-    self, Faults, compact, delete, join, leading, member, options, put, put_random, revisions_of,
-    value_of,
+    self, Faults, NodeDir, compact, delete, join, leading, member, options, put, put_random,
+    revisions_of, value_of,
 };
 use parking_lot::Mutex;
 use std::{
@@ -25,7 +25,7 @@ const CHILD_DIR: &str = "STERNPOST_CHILD";
 
 #[tokio::test]
 async fn puts_survive_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     for number in 0..100 {
         let applied = node
@@ -65,7 +65,7 @@ async fn puts_survive_a_restart() {
 
 #[tokio::test]
 async fn a_proposal_returns_its_revision_and_events() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let applied = node.propose(put("key", "value")).await.unwrap();
     let events = applied.events.unwrap();
@@ -85,7 +85,7 @@ async fn a_proposal_returns_its_revision_and_events() {
 fn proposals_from_many_threads_are_all_answered_and_keep_their_order() {
     const THREADS: usize = 4;
     const EACH: usize = 250;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let runtime = nodes::runtime();
     let node = runtime.block_on(leading(options(dir.path())));
     let threads: Vec<_> = (0..THREADS)
@@ -120,7 +120,7 @@ async fn propose_many(node: &RaftNode, thread: usize, proposals: usize) -> Vec<i
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_multi_thread_runtime_may_propose_and_read_as_well() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let tasks: Vec<_> = (0..300)
         .map(|number| {
@@ -147,7 +147,7 @@ async fn a_multi_thread_runtime_may_propose_and_read_as_well() {
 
 #[tokio::test]
 async fn the_feed_has_every_revision_once_and_in_order() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let (before, mut reader) = node.feed().subscribe();
     assert_eq!(before.revision(), 1);
@@ -177,7 +177,7 @@ async fn the_feed_has_every_revision_once_and_in_order() {
 
 #[tokio::test]
 async fn a_lagging_feed_reader_resumes_from_a_new_view() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let (_, mut reader) = node.feed().subscribe();
     // Each sequential proposal produces one chunk (a batch of applied entries). The feed, which
@@ -200,7 +200,7 @@ async fn a_lagging_feed_reader_resumes_from_a_new_view() {
 
 #[tokio::test]
 async fn only_a_waiting_feed_reader_passes_chunks() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     node.propose(put("key", "value")).await.unwrap();
     let (_, mut reader) = node.feed().subscribe();
@@ -220,7 +220,7 @@ async fn only_a_waiting_feed_reader_passes_chunks() {
 
 #[tokio::test]
 async fn compaction_runs_during_traffic() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let (_, mut reader) = node.feed().subscribe();
     for _ in 0..300 {
@@ -263,7 +263,7 @@ impl Observer for Housekeeping {
 #[tokio::test]
 async fn a_compaction_ends_with_a_flush_and_a_large_one_also_begins_with_one() {
     for (revision, first) in [(100, "step"), (10_000, "flush")] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = NodeDir::new();
         let work = Arc::new(Housekeeping::default());
         let mut options = options(dir.path());
         options.snapshot_entries = 100_000;
@@ -286,7 +286,7 @@ async fn a_compaction_ends_with_a_flush_and_a_large_one_also_begins_with_one() {
 async fn a_routine_flush_begins_before_a_memtable_is_full() {
     const VALUE_BYTES: usize = 64 << 10;
     for memtable_bytes in [4 << 20, 16 << 20] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = NodeDir::new();
         let work = Arc::new(Housekeeping::default());
         let mut options = options(dir.path());
         options.snapshot_entries = 100_000;
@@ -306,7 +306,7 @@ async fn a_routine_flush_begins_before_a_memtable_is_full() {
 
 #[tokio::test]
 async fn a_nearly_full_memtable_does_not_interrupt_a_compaction() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let work = Arc::new(Housekeeping::default());
     let mut options = options(dir.path());
     options.snapshot_entries = 100_000;
@@ -331,7 +331,7 @@ async fn a_nearly_full_memtable_does_not_interrupt_a_compaction() {
 
 #[tokio::test]
 async fn an_interrupted_compaction_continues_after_the_start() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let mut options = options(dir.path());
     options.compaction_sleep = Duration::from_secs(3600);
     options.compaction_batch = 1;
@@ -355,7 +355,7 @@ async fn an_interrupted_compaction_continues_after_the_start() {
 
 #[test]
 fn a_thread_may_change_its_runtime() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = nodes::runtime().block_on(leading(options(dir.path())));
     for revision in 2..5 {
         let applied = nodes::runtime().block_on(async { node.propose(put("key", "value")).await });
@@ -375,7 +375,7 @@ fn a_thread_may_change_its_runtime() {
 
 #[tokio::test]
 async fn defragmentation_frees_space_on_an_idle_node() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     // One reader consumes all chunks, and the other consumes none. Neither reader may keep an old
     // view (read snapshot) of the store alive.
@@ -409,7 +409,7 @@ async fn defragmentation_frees_space_on_an_idle_node() {
 /// single-member cluster uses.
 #[tokio::test]
 async fn the_log_is_purged_behind_the_flush() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let mut options = options(dir.path());
     options.snapshot_entries = 1000;
     options.catchup_entries = 10;
@@ -445,7 +445,7 @@ async fn the_log_is_purged_behind_the_flush() {
 
 #[tokio::test]
 async fn requests_fail_after_shutdown() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let proposed = (0..200).map(|number| node.propose(put(&format!("key-{number}"), "value")));
     let (answers, ()) = tokio::join!(join(proposed), node.shutdown());
@@ -471,7 +471,7 @@ async fn requests_fail_after_shutdown() {
 
 #[tokio::test]
 async fn without_a_quorum_there_is_no_leader() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let mut options = options(dir.path());
     options.bootstrap = Bootstrap::New {
         identity: nodes::identity(),
@@ -493,7 +493,7 @@ async fn without_a_quorum_there_is_no_leader() {
 
 #[tokio::test]
 async fn leadership_is_announced() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = RaftNode::open(options(dir.path())).unwrap();
     let mut leadership = node.leadership();
     let Leadership {
@@ -508,7 +508,7 @@ async fn leadership_is_announced() {
 
 #[tokio::test]
 async fn an_entry_that_cannot_be_applied_ends_the_node_once() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let faults = Arc::new(Faults::default());
     let mut options = options(dir.path());
     options.observer = faults.clone();
@@ -531,7 +531,7 @@ async fn an_entry_that_cannot_be_applied_ends_the_node_once() {
 
 #[tokio::test]
 async fn a_state_without_its_log_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let options = options(dir.path());
     let node = leading(options.clone()).await;
     node.propose(put("key", "value")).await.unwrap();
@@ -583,7 +583,7 @@ fn child_that_puts_until_it_is_killed() {
 
 #[tokio::test]
 async fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let mut acknowledged = 1;
     for round in 1..=3 {
         acknowledged = run_and_kill(dir.path(), acknowledged + 200 * round);
@@ -634,7 +634,7 @@ fn run_and_kill(dir: &Path, revision: i64) -> i64 {
 
 /// Returns the digest of a node that has applied the same puts as the child, but without a crash.
 async fn digest_of_puts(revision: i64) -> u32 {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     let node = leading(options(dir.path())).await;
     let puts = (2..=revision).map(|revision| {
         node.propose(put(

@@ -3,7 +3,7 @@
 
 use crate::{
     fake_peer::FakePeer,
-    nodes::{identity, leading, member, options, put, value_of},
+    nodes::{NodeDir, identity, leading, member, options, put, value_of},
 };
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
@@ -37,7 +37,7 @@ async fn leader_of_three(dir: &Path, others: &FakePeer) -> RaftNode {
 #[tokio::test]
 async fn a_new_voter_votes_at_once_only_if_the_others_can_commit_without_it() {
     for (silent, is_joining) in [(vec![4], false), (vec![3, 4], true)] {
-        let (dir, others) = (tempfile::tempdir().unwrap(), FakePeer::default());
+        let (dir, others) = (NodeDir::new(), FakePeer::default());
         *others.0.silent.lock() = silent;
         let node = leader_of_three(dir.path(), &others).await;
         let added = node.change_membership(MembershipChange::Add {
@@ -54,7 +54,7 @@ async fn a_new_voter_votes_at_once_only_if_the_others_can_commit_without_it() {
 
 #[tokio::test]
 async fn a_forwarded_proposal_waits_while_the_lease_has_lapsed() {
-    let (dir, others) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let (dir, others) = (NodeDir::new(), FakePeer::default());
     let node = leader_of_three(dir.path(), &others).await;
     let (term, mut command) = (node.term(), put("key", "value"));
     let header = command.header.get_or_insert_default();

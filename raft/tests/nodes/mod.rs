@@ -3,13 +3,14 @@
 
 use parking_lot::Mutex;
 use std::{
+    fs,
     future::Future,
     path::Path,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 use sternpost_proto::{
     etcdserverpb as pb,
@@ -19,6 +20,47 @@ use sternpost_raft::{
     Bootstrap, Identity, NodeOptions, Observer, Published, RaftNode, peer::NoTransport,
 };
 use sternpost_storage::StorageOptions;
+use tempfile::TempDir;
+
+/// How long a failed test waits for its nodes to stop.
+pub const STOP_LIMIT: Duration = Duration::from_secs(20);
+
+/// A temporary directory that is deleted only after its nodes have stopped.
+///
+/// A dropped node stops in the background, and flushes its store. Without its directory that is a fatal
+/// error, which would abort the process before it has reported the failed test.
+pub struct NodeDir(TempDir);
+
+impl NodeDir {
+    pub fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+}
+
+impl Drop for NodeDir {
+    fn drop(&mut self) {
+        let deadline = Instant::now() + STOP_LIMIT;
+        while has_open_log(self.path()) {
+            if Instant::now() > deadline {
+                eprintln!("a node still runs in {}", self.path().display());
+                return self.0.disable_cleanup(true);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+/// A log locks its directory, and a stopping node closes it after the last flush.
+fn has_open_log(dir: &Path) -> bool {
+    let is_locked = |it: fs::File| matches!(it.try_lock(), Err(fs::TryLockError::WouldBlock));
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut inner = entries.map(|it| it.path()).filter(|it| it.is_dir());
+    fs::File::open(dir).is_ok_and(is_locked) || inner.any(|it| has_open_log(&it))
+}
 
 /// Keeps the texts of fatal errors.
 #[derive(Default)]
@@ -192,7 +234,7 @@ pub fn revisions_of(chunk: &Published) -> Vec<i64> {
 
 /// The number of the log's oldest segment. It grows when segments are purged.
 pub fn first_segment(wal_dir: &Path) -> u64 {
-    let files = std::fs::read_dir(wal_dir).unwrap();
+    let files = fs::read_dir(wal_dir).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     let numbers = names.filter_map(|name| u64::from_str_radix(name.strip_suffix(".log")?, 16).ok());
     numbers.min().unwrap()

@@ -8,7 +8,7 @@
 
 use crate::{
     hostile::{begin, outcome},
-    nodes::runtime,
+    nodes::{NodeDir, runtime},
 };
 use parking_lot::Mutex;
 use std::{
@@ -79,7 +79,7 @@ fn names<'a>(synced: &'a BTreeMap<PathBuf, Synced>, dir: &Path) -> &'a BTreeSet<
 
 #[test]
 fn a_received_snapshot_is_durable_before_it_is_acknowledged() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
         outcome(&node, &upload).await.unwrap();

@@ -2,7 +2,7 @@
 
 use crate::{
     hostile::{caller, leader, outcome, small, state_of_another},
-    nodes::{self, member, put, runtime, value_of},
+    nodes::{self, NodeDir, member, put, runtime, value_of},
 };
 use futures_util::{StreamExt as _, future::ready, stream::BoxStream};
 use std::{sync::Arc, time::Duration};
@@ -103,7 +103,7 @@ async fn lead(
 /// not sent again.
 #[test]
 fn commands_in_flight_fail_as_outcome_unknown_and_are_not_resent() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let mut upload = state_of_another(dir.path()).await;
         upload.offer.vote = Some(leader(TERM));

@@ -1,7 +1,7 @@
 //! Invalid snapshot transfers. The member must install none of them, and must continue to work
 //! unless its leader has another history.
 
-use crate::nodes::{self, leading, put, runtime};
+use crate::nodes::{self, NodeDir, leading, put, runtime};
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 use std::{fs, path::Path, sync::Arc};
@@ -194,7 +194,7 @@ const CORRUPTIONS: [(&str, Corruption); 17] = [
 
 #[test]
 fn invalid_transfers_are_refused_and_the_member_keeps_working() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
         for (expected, corrupt) in CORRUPTIONS {
@@ -216,7 +216,7 @@ fn invalid_transfers_are_refused_and_the_member_keeps_working() {
 
 #[test]
 fn an_outdated_snapshot_gets_the_current_vote_and_a_forked_one_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
         let term = node.term();
@@ -262,7 +262,7 @@ fn an_outdated_snapshot_gets_the_current_vote_and_a_forked_one_is_refused() {
 
 #[test]
 fn a_new_transfer_replaces_a_stalled_one() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
         // This sender stalls after the first file, and never ends the transfer.

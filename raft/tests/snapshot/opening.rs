@@ -1,7 +1,7 @@
 //! Tests how a member starts after a crash at each step of a snapshot installation.
 
 use crate::cluster::names;
-use crate::nodes::{self, leading, member, options, put, runtime};
+use crate::nodes::{self, NodeDir, leading, member, options, put, runtime};
 use openraft::storage::RaftLogStorage as _;
 use std::{
     fs,
@@ -81,7 +81,7 @@ async fn assert_usable(options: &NodeOptions, keys: i64) {
 
 #[test]
 fn a_crash_before_the_rename_keeps_the_old_state() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         // An incomplete copy is ignored, too.
@@ -94,7 +94,7 @@ fn a_crash_before_the_rename_keeps_the_old_state() {
 
 #[test]
 fn a_crash_after_the_rename_continues_from_the_new_state() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::rename(&incoming, dir.path().join("behind/db.1")).unwrap();
@@ -107,7 +107,7 @@ fn a_crash_after_the_rename_continues_from_the_new_state() {
 
 #[test]
 fn a_crash_while_the_old_store_is_removed_is_harmless() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::rename(&incoming, dir.path().join("behind/db.1")).unwrap();
@@ -119,7 +119,7 @@ fn a_crash_while_the_old_store_is_removed_is_harmless() {
 
 #[test]
 fn a_log_that_contradicts_the_installed_state_is_discarded() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         // The member's log has more entries than the installed snapshot covers, but they are from
         // an older term, so they are not the committed entries.
@@ -140,7 +140,7 @@ fn a_log_that_contradicts_the_installed_state_is_discarded() {
 
 #[test]
 fn a_log_that_ends_too_early_is_refused_without_the_mark() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::remove_dir_all(&incoming).unwrap();
@@ -157,7 +157,7 @@ fn a_log_that_ends_too_early_is_refused_without_the_mark() {
 
 #[test]
 fn a_log_lost_after_an_installation_prevents_the_start() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::rename(&incoming, dir.path().join("behind/db.1")).unwrap();

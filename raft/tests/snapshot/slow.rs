@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::Cluster,
-    nodes::{join, put, put_random, runtime, until},
+    nodes::{NodeDir, join, put, put_random, runtime, until},
 };
 use std::{
     path::Path,
@@ -29,7 +29,7 @@ const LARGE_BYTES: usize = 64 << 10;
 
 #[test]
 fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let cluster = Cluster::start(dir.path(), 3);
         cluster.lead(1).await;
@@ -89,7 +89,7 @@ async fn with_outdated_transfer(dir: &Path) -> Cluster {
 /// member would need another one at once.
 #[test]
 fn a_transfer_is_abandoned_if_the_entries_after_the_snapshot_are_purged() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let cluster = with_outdated_transfer(dir.path()).await;
         cluster.wire.holds.store(false, Ordering::Release);
@@ -104,7 +104,7 @@ fn a_transfer_is_abandoned_if_the_entries_after_the_snapshot_are_purged() {
 /// Writes can outrun every transfer, but only while they are committed without the receiver.
 #[test]
 fn a_member_that_writes_have_outrun_catches_up_once_the_quorum_needs_it() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let mut cluster = with_outdated_transfer(dir.path()).await;
         cluster.stop(2).await;

@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::{Cluster, names},
-    nodes::{compact, join, put, put_random, runtime, until},
+    nodes::{NodeDir, compact, join, put, put_random, runtime, until},
 };
 use std::{
     path::Path,
@@ -64,7 +64,7 @@ async fn with_one_away(dir: &Path, value_bytes: usize) -> (Cluster, RaftNode, u6
 
 #[test]
 fn lagging_member_gets_two_snapshots_in_a_row_under_load() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let mut cluster = Cluster::start(dir.path(), 3);
         let leader = first_leader(&cluster).await;
@@ -123,7 +123,7 @@ fn lagging_member_gets_two_snapshots_in_a_row_under_load() {
 /// after another as long as there are writes. This transfer begins midway between two flushes.
 #[test]
 fn the_log_keeps_entries_after_a_snapshot_in_transfer() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let mut cluster = Cluster::new(dir.path(), 3);
         cluster.snapshot_entries = 2 * AWAY_ENTRIES as u64;
@@ -153,7 +153,7 @@ fn the_log_keeps_entries_after_a_snapshot_in_transfer() {
 #[test]
 fn interrupted_transfer_is_resumed() {
     const CUT_BYTES: u64 = 3 << 20;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (mut cluster, leader, _) = with_one_away(dir.path(), 4096).await;
         // Defragment now, so that RocksDB doesn't merge the files between the two transfers.
@@ -181,7 +181,7 @@ fn interrupted_transfer_is_resumed() {
 
 #[test]
 fn feed_readers_are_notified_of_an_installed_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (mut cluster, leader, away) = with_one_away(dir.path(), 100).await;
         cluster.open(3);
@@ -229,7 +229,7 @@ fn feed_readers_are_notified_of_an_installed_snapshot() {
 
 #[test]
 fn a_receiver_that_restarts_during_a_transfer_catches_up() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (mut cluster, _, _) = with_one_away(dir.path(), 4096).await;
         cluster.open(3);
@@ -250,7 +250,7 @@ fn a_receiver_that_restarts_during_a_transfer_catches_up() {
 
 #[test]
 fn member_that_never_ran_gets_a_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let mut cluster = Cluster::new(dir.path(), 3);
         cluster.open(1);
@@ -266,7 +266,7 @@ fn member_that_never_ran_gets_a_snapshot() {
 
 #[test]
 fn next_leader_may_send_its_own_snapshot_after_an_interruption() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new();
     runtime().block_on(async {
         let (mut cluster, leader, away) = with_one_away(dir.path(), 1024).await;
         while cluster.node(2).log_range().start <= away {
