@@ -98,12 +98,10 @@ run() {
     (cd "$(place "$2")" && timeout 1200 bash -c "$2") >"$logs/$1.log" 2>&1
 }
 
-# Whether a test has failed. Other errors don't count. The process may end before the remaining
-# tests have run, because a bug can crash it. It may even abort before it reports the failure: the
-# failed test deletes its directory, which is a fatal error for a node that still runs.
+# Whether one of the tests that the command selects has failed. A failed build, a timeout and a crash
+# of the test process don't count.
 caught() {
-    grep -qE '^test .*(result:|\.\.\.) FAILED' "$1" ||
-        { grep -q '^error: test failed' "$1" && grep -q '(signal: 6, SIGABRT' "$1"; }
+    grep -qE '^test .*(result:|\.\.\.) FAILED' "$1"
 }
 
 # The first operation with a difference, or the first failed test.
