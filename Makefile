@@ -24,37 +24,57 @@ SCALE ?= 1
 .PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
 .PHONY: chart smoke shipped arm64 deny advisories workflows etcdctl optimised measure platforms
 
+define HELP
+make run           build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)
+make test          build, and run the tests (TESTS=watchers:: selects by name)
+make check         check format, lints and docs, and run unit and golden tests
+make fix           format the code and apply automatic fixes of lints
+make optimised     build an optimised server on all cores, as cargo install does: $(OPTIMISED)
+make dist          pack the release binary for Linux, with a checksum
+
+Trying it out:
+  make cluster       build, then start the members of docker-compose.yml on 127.0.0.1 with data in ./$(CLUSTER)
+  make etcdctl       build the original etcdctl in $(REFERENCE)/bin
+
+More tests:
+  make conformance   run the release test, as root; continues where it stopped (PARTS=weather, BINARY=FILE, SCALE=4)
+  make smoke         run the commands of the README against the development build
+  make browser       test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)
+  make platforms     test on real systemd, Docker and Kubernetes, as root (PARTS=chart selects; BINARY=FILE compiles no Rust)
+  make arm64         cross-compile for arm64, and test it under qemu-user
+
+Searching for bugs:
+  make sim           simulate a cluster with one seed and print every event (SEED=17)
+  make fuzz          fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora
+  make mutants       change the code in many small ways and check that the unit tests detect it (SHARD=7/50 for another part)
+  make planted       plant known bugs one by one, and check that the named tests detect them (takes hours)
+
+Static checks:
+  make lint          check format, lints and docs
+  make deny          check the licences and sources of the dependencies
+  make advisories    check the dependencies for known vulnerabilities (needs the internet)
+  make workflows     lint the GitHub workflows
+
+Performance:
+  make bench         compare the performance with etcd and update docs/reference/benchmarks.md (BENCH="--only put-1 ..." selects sections)
+  make measure       run the same benchmarks on the server of make optimised, and only print the results
+  make instructions  update bench/instructions.tsv, the expected CPU instructions of six kinds of requests
+
+Releasing:
+  make release       build the release binary, optimised by a profile (PGO=0 is quicker): $(RELEASE)
+  make shipped       pack the release binary, and run the commands of the README against the packed one
+  make deb           make a Debian package that replaces etcd-server
+  make image         build a container image with etcd, etcdutl and the original etcdctl (ARCHIVE=FILE takes its binary)
+  make chart         pack the Helm chart, with the version and image tag of this commit
+
+Steps of other targets:
+  make deps          check for Rust, a C++ compiler and libclang, and compile RocksDB
+  make build         build the development server and all tests
+  make reference     build etcd and its tools, which the tests compare with
+endef
+
 help:
-	@echo 'make run          build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)'
-	@echo 'make cluster      build, then start the members of docker-compose.yml on 127.0.0.1 with data in ./$(CLUSTER)'
-	@echo 'make test         build, and run the tests (TESTS=watchers:: selects by name)'
-	@echo 'make etcdctl      build the original etcdctl in $(REFERENCE)/bin'
-	@echo 'make optimised    build an optimised server on all cores, as cargo install does: $(OPTIMISED)'
-	@echo 'make release      build the release binary, optimised by a profile (PGO=0 is quicker): $(RELEASE)'
-	@echo 'make dist         pack the release binary for Linux, with a checksum'
-	@echo 'make deb          make a Debian package that replaces etcd-server'
-	@echo 'make image        build a container image with etcd, etcdutl and the original etcdctl (ARCHIVE=FILE takes its binary)'
-	@echo 'make chart        pack the Helm chart, with the version and image tag of this commit'
-	@echo 'make smoke        run the commands of the README against the development build'
-	@echo 'make shipped      pack the release binary, and run these commands against the packed one'
-	@echo 'make platforms    test on real systemd, Docker and Kubernetes, as root (PARTS=chart selects; BINARY=FILE compiles no Rust)'
-	@echo 'make arm64        cross-compile for arm64, and test it under qemu-user'
-	@echo 'make deny         check the licences and sources of the dependencies'
-	@echo 'make advisories   check the dependencies for known vulnerabilities (needs the internet)'
-	@echo 'make workflows    lint the GitHub workflows'
-	@echo 'make check        check format, lints and docs, and run unit and golden tests'
-	@echo 'make fix          format the code and apply automatic fixes of lints'
-	@echo 'make conformance  run the release test, as root; continues where it stopped (PARTS=weather, BINARY=FILE, SCALE=4)'
-	@echo 'make browser      test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)'
-	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/50 for another part)'
-	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
-	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
-	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'
-	@echo 'make bench        compare the performance with etcd and update docs/reference/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
-	@echo 'make measure      run the same benchmarks on the server of make optimised, and only print the results'
-	@echo 'make instructions update bench/instructions.tsv, the expected CPU instructions of six kinds of requests'
-	@echo 'make reference    build etcd and its tools, which the tests compare with'
-	@echo 'make deps         check for Rust, a C++ compiler and libclang, and compile RocksDB'
+	@: $(info $(HELP))
 
 deps:
 	@scripts/deps.sh
