@@ -21,12 +21,12 @@ TESTS ?=
 SEED ?= 1
 SCALE ?= 1
 
-.PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
+.PHONY: help run cluster test test-rest check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
 .PHONY: chart smoke shipped arm64 deny advisories workflows etcdctl optimised measure platforms
 
 define HELP
 make run           build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)
-make test          build, and run the tests (TESTS=watchers:: selects by name)
+make test          build, and run the crates' tests and some of each black-box group (TESTS=watchers:: selects among all tests)
 make check         check format, lints and docs, and run unit and golden tests
 make fix           format the code and apply automatic fixes of lints
 make optimised     build an optimised server on all cores, as cargo install does: $(OPTIMISED)
@@ -37,6 +37,7 @@ Trying it out:
   make etcdctl       build the original etcdctl in $(REFERENCE)/bin
 
 More tests:
+  make test-rest     run the quick black-box tests that make test leaves out
   make conformance   run the release test, as root; continues where it stopped (PARTS=weather, BINARY=FILE, SCALE=4)
   make smoke         run the commands of the README against the development build
   make browser       test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)
@@ -157,6 +158,9 @@ reference:
 
 test:
 	scripts/test.sh $(TESTS)
+
+test-rest:
+	scripts/test.sh --rest
 
 lint: deps
 	cargo fmt --all --check

@@ -41,7 +41,7 @@ jobs:
       - run: |
           useradd --create-home user
           chown -R user: .
-          runuser -u user -- make smoke test
+          runuser -u user -- make smoke test test-rest
 
   arm64:
     runs-on: ubuntu-24.04-arm
