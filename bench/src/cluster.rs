@@ -1,7 +1,14 @@
 //! Three members with mutual TLS for clients and peers, as production runs them. CPU time and memory
 //! are those of all members.
+//!
+//! The write loads compact as Kubernetes does, with an interval of half a window: at the start and
+//! in the middle of each window, up to the revision that was current one interval earlier. A window
+//! thus removes the revisions of the window before it. Each write load begins with a window that
+//! doesn't count, so that the others compact as many revisions as they write. A window's CPU time
+//! counts until all members have finished the compactions' background work.
 
 use crate::budget::{Check, Limit};
+use crate::compaction::{self, Mark};
 use crate::cost::Cost;
 use crate::options::Options;
 use crate::report::Section;
@@ -10,7 +17,7 @@ use crate::stats::{Latencies, median_of};
 use crate::workloads::Sample;
 use crate::{chart, load};
 use bytes::Bytes;
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::sync::Arc;
 use std::time::Duration;
 use sternpost_conformance::client::Client;
@@ -35,6 +42,19 @@ enum Work {
     /// Kubernetes' conditional write.
     Update,
     Get,
+}
+
+impl Work {
+    fn writes(self) -> bool {
+        !matches!(self, Self::Get)
+    }
+}
+
+/// A filled cluster.
+struct Store {
+    cluster: Cluster,
+    /// The revision in the middle of the last window with writes, unless it is compacted already.
+    midway: Option<i64>,
 }
 
 /// The number of clients, and the mean time between the requests of each.
@@ -78,16 +98,17 @@ const LOADS: [(&str, Work, Pace, bool, f64); 9] = [
 /// Measures each load on both clusters in turn, and renews the chart next to the `--out` page.
 pub async fn section(options: &Options) -> Section {
     let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
-    let clusters = [filled(Kind::Etcd).await, filled(Kind::Sternpost).await];
+    let mut stores = [filled(Kind::Etcd).await, filled(Kind::Sternpost).await];
     let (mut rows, mut checks, mut bars) = (Vec::new(), Vec::new(), Vec::new());
     for (what, work, pace, is_follower, goal) in LOADS {
         let mut samples = [Vec::new(), Vec::new()];
-        for _ in 0..options.rounds.unwrap_or(ROUNDS) {
-            for (cluster, samples) in clusters.iter().zip(&mut samples) {
-                samples.push(measure(cluster, work, pace, is_follower, window).await);
+        let uncounted = usize::from(work.writes());
+        for _ in 0..uncounted + options.rounds.unwrap_or(ROUNDS) {
+            for (store, samples) in stores.iter_mut().zip(&mut samples) {
+                samples.push(measure(store, work, pace, is_follower, window).await);
             }
         }
-        let [etcd, ours] = samples.map(|it| medians(&it));
+        let [etcd, ours] = samples.map(|it| medians(&it[uncounted..]));
         println!("cluster: {what}: {etcd:.2?}, {ours:.2?}");
         rows.push(ours.compared(&etcd, "cluster", what));
         let name = |figure| format!("three members: {what}: {figure}");
@@ -128,31 +149,40 @@ fn key(number: u64) -> Bytes {
     format!("/registry/pods/ns-{:03}/web-{name:08x}", number / 1000).into()
 }
 
-fn value(random: &mut StdRng) -> Vec<u8> {
+fn value(random: &mut SmallRng) -> Vec<u8> {
     let mut value = vec![0; VALUE_BYTES];
     random.fill(&mut value[..]);
     value
 }
 
-fn pids(cluster: &Cluster) -> [u32; MEMBERS] {
+/// The process IDs of the members.
+pub fn pids(cluster: &Cluster) -> [u32; MEMBERS] {
     std::array::from_fn(|nth| cluster.member(nth).pid())
 }
 
-async fn filled(kind: Kind) -> Cluster {
+/// Starts three empty members with mutual TLS.
+pub fn secured(kind: Kind) -> Cluster {
     let files = Arc::new(Pki::new());
     let addresses = Addresses::loopback();
     let hosts = (0..MEMBERS).map(|nth| addresses.host(nth));
     let security = Security::by(&files, files.mutual(hosts), files.client("client"));
     let plan = Plan::new(kind, MEMBERS).flag(load::QUOTA_FLAG);
-    let cluster = plan.on(&addresses).secured(&security).start();
-    let make = |number| put(key(number), value(&mut StdRng::seed_from_u64(number)));
+    plan.on(&addresses).secured(&security).start()
+}
+
+async fn filled(kind: Kind) -> Store {
+    let cluster = secured(kind);
+    let make = |number| put(key(number), value(&mut SmallRng::seed_from_u64(number)));
     let fill = async { _ = load::in_transactions(&cluster.client(0), KEYS, make).await };
     Cost::of_all(&pids(&cluster), fill).await;
-    cluster
+    Store {
+        cluster,
+        midway: None,
+    }
 }
 
 async fn measure(
-    cluster: &Cluster,
+    Store { cluster, midway }: &mut Store,
     work: Work,
     (workers, pause): Pace,
     is_follower: bool,
@@ -171,13 +201,18 @@ async fn measure(
             .await
             .expect("it connects");
     }
-    let (mut latencies, pids) = (Latencies::default(), pids(cluster));
-    let run = async {
-        let end = Instant::now() + window;
+    let mark = match work.writes() {
+        true => Some(Mark::set(cluster).await),
+        false => None,
+    };
+    let (mut latencies, mut secs, pids) = (Latencies::default(), 0.0, pids(cluster));
+    let load = async {
+        let begun = Instant::now();
+        let end = begun + window;
         let all = JoinSet::from_iter((0..workers).map(|nth| {
             let worker = Worker {
                 client: connections[nth % CONNECTIONS].clone(),
-                random: StdRng::seed_from_u64(rand::random()),
+                random: SmallRng::seed_from_u64(rand::random()),
                 key: key(nth as u64),
                 revision: 0,
             };
@@ -187,11 +222,17 @@ async fn measure(
             .await
             .iter()
             .for_each(|it| latencies.merge(it));
+        secs = begun.elapsed().as_secs_f64();
+    };
+    let run = async {
+        let Some(mark) = mark else { return load.await };
+        tokio::join!(load, compact(cluster, midway, mark, window / 2));
+        mark.complete(cluster).await;
     };
     let cost = Cost::of_all(&pids, run).await;
     let count = latencies.len() as f64;
     Sample {
-        per_sec: count / cost.secs,
+        per_sec: count / secs,
         p99: latencies.quantile_ms(0.99),
         cpu_us: cost.cpu_secs * 1e6 / count,
         rss_mib: pids.map(usage::rss_anon_mib).iter().sum(),
@@ -199,9 +240,22 @@ async fn measure(
     }
 }
 
+/// Requests the two compactions of the window that begins at `start`, and moves `midway` into it.
+async fn compact(cluster: &Cluster, midway: &mut Option<i64>, start: Mark, interval: Duration) {
+    let (mut client, middle) = (cluster.client(0), Instant::now() + interval);
+    if let Some(revision) = *midway {
+        compaction::request(cluster.kind(), &client, revision).await;
+    }
+    sleep_until(middle).await;
+    // A starved server may not have applied any write of this window yet.
+    let revision = load::revision(&mut client).await;
+    *midway = (revision > start.revision + MEMBERS as i64).then_some(revision);
+    compaction::request(cluster.kind(), &client, start.revision).await;
+}
+
 struct Worker {
     client: Client,
-    random: StdRng,
+    random: SmallRng,
     /// The key that this worker updates, and its last known revision.
     key: Bytes,
     revision: i64,

@@ -2,27 +2,24 @@
 //! and hold 5,000 watches, and compactions run regularly.
 
 pub mod objects;
-mod overload;
+pub mod overload;
 pub mod readers;
 
 use crate::budget::{Check, Limit, number};
-use crate::load;
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
 use crate::stats::ReadValue;
+use crate::{compaction, load};
 use futures_util::FutureExt as _;
 use readers::Recorded;
 use std::fmt::Write as _;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use sternpost_conformance::client::Client;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{self, Sampler};
-use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
-use tonic::Code;
 
 /// The size of a run.
 #[derive(Clone, Copy)]
@@ -208,7 +205,11 @@ async fn run_traffic(target: &Target, size: Size, figures: &mut Figures) {
         target.client().await,
         streams.clone(),
     ));
-    tasks.spawn(compact(kind, target.client().await, window * 5 / 11));
+    tasks.spawn(compaction::repeat(
+        kind,
+        target.client().await,
+        window * 5 / 11,
+    ));
     let from = Instant::now();
     tokio::select! {
         () = tokio::time::sleep(window) => {}
@@ -225,27 +226,4 @@ async fn run_traffic(target: &Target, size: Size, figures: &mut Figures) {
                 .expect("no holder panics")
                 .quantile_ms(0.99)
         });
-}
-
-async fn compact(kind: Kind, mut client: Client, every: Duration) {
-    loop {
-        let request = pb::CompactionRequest {
-            revision: load::revision(&mut client).await,
-            physical: false,
-        };
-        tokio::time::sleep(every).await;
-        let mut attempts = 0;
-        let compacted = overload::retry(kind, || {
-            attempts += 1;
-            let mut kv = client.kv.clone();
-            async move { kv.compact(request).await }
-        });
-        // An attempt that timed out may have taken effect. The revision is then compacted already.
-        if let Err(status) = compacted.await {
-            assert!(
-                attempts > 1 && status.code() == Code::OutOfRange,
-                "{status}"
-            );
-        }
-    }
 }

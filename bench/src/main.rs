@@ -19,6 +19,7 @@ mod capped;
 mod catch_up;
 mod chart;
 mod cluster;
+mod compaction;
 mod cost;
 mod failover;
 mod floods;
