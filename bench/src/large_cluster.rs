@@ -185,7 +185,7 @@ async fn measure(kind: Kind, size: Size) -> Figures {
 
 async fn run_traffic(target: &Target, size: Size, figures: &mut Figures) {
     let window = Duration::from_secs(size.window_secs);
-    let watches = readers::watch(target.client().await).await;
+    let watches = readers::watch(target.client().await, readers::watched()).await;
     let cpu = usage::cpu_secs(target.pid());
     let calls = Calls::Puts(Arc::new(move |number| {
         objects::change(size.objects, number)

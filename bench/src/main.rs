@@ -25,6 +25,7 @@ mod failover;
 mod floods;
 mod hot_keys;
 mod housekeeping;
+mod kubernetes;
 mod large_cluster;
 mod large_store;
 mod large_values;
@@ -93,6 +94,7 @@ fn main() -> ExitCode {
 /// Runs the selected sections.
 fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("cluster", || cluster::section(options));
+    run.asynchronous(kubernetes::NAME, || kubernetes::section(options));
     run.asynchronous("failover", || failover::section(options));
     run.asynchronous("capped", || capped::section(options));
     run.asynchronous("hot-keys", || hot_keys::section(options));

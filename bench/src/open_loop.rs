@@ -4,10 +4,9 @@
 //! less during the stall. Here each put has a time at which it is due, and its latency counts from
 //! that time.
 
-use crate::requests::update;
+use crate::requests::KnownRevisions;
 use crate::stats::Latencies;
-use bytes::Bytes;
-use std::collections::HashMap;
+use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -32,30 +31,29 @@ const ETCD_QUIET_WINDOW_MAX: Duration = Duration::from_secs(5);
 pub enum Calls {
     /// Creates the put with a given number.
     Puts(Make),
-    /// Sends these puts as Kubernetes' updates, and repeats an update after a conflict. The map has
-    /// the last known revision of each key.
-    Updates(Make, Arc<Mutex<HashMap<Bytes, i64>>>),
+    /// Sends these puts as Kubernetes' updates, and repeats an update after a conflict.
+    Updates(Make, Arc<KnownRevisions>),
     /// Range requests. The first field builds a request from the call's number. The second is the
     /// key count that every response must report.
     Ranges(Arc<dyn Fn(u64) -> pb::RangeRequest + Send + Sync>, i64),
+    /// Any other calls.
+    Other(Arc<Call>),
 }
 
+/// Makes the call that has this number and is due at this time.
+type Call = dyn Fn(Client, u64, Instant) -> BoxFuture<'static, Result<(), Status>> + Send + Sync;
+
 impl Calls {
-    async fn send(&self, client: &mut Client, number: u64) -> Result<(), Status> {
+    async fn send(&self, client: &mut Client, number: u64, due: Instant) -> Result<(), Status> {
         match self {
             Self::Puts(make) => client.kv.put(make(number)).await.map(drop),
-            Self::Updates(make, known) => {
-                let (write, known) = (make(number), || known.lock().expect("no holder panics"));
-                let mut revision = known().get(&write.key).copied().unwrap_or(0);
-                while !update(client, write.clone(), &mut revision).await? {}
-                known().insert(write.key, revision);
-                Ok(())
-            }
+            Self::Updates(make, known) => known.update(client, make(number)).await,
             Self::Ranges(make, count) => {
                 let found = client.kv.range(make(number)).await?.into_inner().count;
                 let wrong = || Status::data_loss(format!("{found} keys instead of {count}"));
                 (found == *count).then_some(()).ok_or_else(wrong)
             }
+            Self::Other(call) => call(client.clone(), number, due).await,
         }
     }
 }
@@ -143,14 +141,28 @@ impl OpenLoopLoad {
     /// # Panics
     /// When a call failed or was not answered in time.
     pub async fn window(&self, from: Instant, to: Instant) -> Latencies {
+        let answered = self.try_window(from, to, ANSWER_LIMIT).await;
+        answered.unwrap_or_else(|failure| panic!("{failure}"))
+    }
+
+    /// Like [`Self::window`], but waits for at most `limit`.
+    ///
+    /// # Errors
+    /// Describes a call that failed, or the calls that were not answered in time.
+    pub async fn try_window(
+        &self,
+        from: Instant,
+        to: Instant,
+        limit: Duration,
+    ) -> Result<Latencies, String> {
         let numbers = self.number_at(from)..self.number_at(to);
         let expected = numbers.end - numbers.start;
-        let deadline = Instant::now() + ANSWER_LIMIT;
+        let deadline = Instant::now() + limit;
         loop {
             let mut latencies = Latencies::default();
-            // A panic with the lock held would make every outstanding call panic too.
-            let failed = self.shared.failed.lock().expect("no holder panics").clone();
-            assert!(failed.is_none(), "{failed:?}");
+            if let Some(failure) = &*self.shared.failed.lock().expect("no holder panics") {
+                return Err(failure.clone());
+            }
             {
                 let answered = self.shared.answered.lock().expect("no holder panics");
                 for (_, latency) in answered
@@ -161,13 +173,12 @@ impl OpenLoopLoad {
                 }
             }
             if latencies.len() as u64 == expected {
-                return latencies;
+                return Ok(latencies);
             }
             let missing = expected - latencies.len() as u64;
-            assert!(
-                Instant::now() < deadline,
-                "{missing} calls are not answered"
-            );
+            if Instant::now() >= deadline {
+                return Err(format!("{missing} calls are not answered"));
+            }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -225,7 +236,7 @@ async fn send(
     due: Instant,
     shared: Arc<SharedResults>,
 ) {
-    while let Err(status) = calls.send(&mut client, number).await {
+    while let Err(status) = calls.send(&mut client, number, due).await {
         let failed = format!("call {number}: {status}");
         let is_wrong = status.code() == Code::DataLoss;
         let retries = shared.retries.load(Ordering::Relaxed);

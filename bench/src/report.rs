@@ -9,6 +9,7 @@ use std::path::Path;
 /// The sections in the table of the page.
 pub const TABLE: &[&str] = &[
     "cluster",
+    "kubernetes-5000",
     "failover",
     "capped",
     "hot-keys",

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard};
 use sternpost_conformance::client::Client;
 use sternpost_proto::etcdserverpb::{
     self as pb,
@@ -62,17 +64,57 @@ pub async fn update(
     write: pb::PutRequest,
     revision: &mut i64,
 ) -> Result<bool, Status> {
+    let key = write.key.clone();
+    write_if_at(client, key, Request::RequestPut(write), revision).await
+}
+
+async fn write_if_at(
+    client: &mut Client,
+    key: Bytes,
+    write: Request,
+    revision: &mut i64,
+) -> Result<bool, Status> {
     let request = pb::TxnRequest {
-        compare: vec![is_at(write.key.clone(), *revision)],
-        failure: operations([Request::RequestRange(get(write.key.clone()))]),
-        success: operations([Request::RequestPut(write)]),
+        compare: vec![is_at(key.clone(), *revision)],
+        failure: operations([Request::RequestRange(get(key))]),
+        success: operations([write]),
     };
     let answer = client.kv.txn(request).await?.into_inner();
     *revision = match &answer.responses[0].response {
-        Some(Response::ResponseRange(found)) => found.kvs[0].mod_revision,
+        Some(Response::ResponseRange(found)) => found.kvs.first().map_or(0, |kv| kv.mod_revision),
         _ => answer.header.expect("it has a header").revision,
     };
     Ok(answer.succeeded)
+}
+
+/// The last known revision of each key, as in the API server's cache. Its conditional writes are
+/// repeated after a conflict.
+#[derive(Default)]
+pub struct KnownRevisions(Mutex<HashMap<Bytes, i64>>);
+
+impl KnownRevisions {
+    /// Creates or updates a key.
+    pub async fn update(&self, client: &mut Client, write: pb::PutRequest) -> Result<(), Status> {
+        let mut revision = self.lock().get(&write.key).copied().unwrap_or(0);
+        while !update(client, write.clone(), &mut revision).await? {}
+        self.lock().insert(write.key, revision);
+        Ok(())
+    }
+
+    /// Deletes a key.
+    pub async fn delete(&self, client: &mut Client, key: Bytes) -> Result<(), Status> {
+        let mut revision = self.lock().remove(&key).unwrap_or(0);
+        let delete = Request::RequestDeleteRange(pb::DeleteRangeRequest {
+            key: key.clone(),
+            ..Default::default()
+        });
+        while !write_if_at(client, key.clone(), delete.clone(), &mut revision).await? {}
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, i64>> {
+        self.0.lock().expect("no holder panics")
+    }
 }
 
 /// An open watch stream.

@@ -4,6 +4,7 @@
 //! renews its lease every ten seconds, which accounts for a quarter of the 2,000 changes a second.
 
 use crate::load;
+use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{LazyLock, OnceLock};
 use sternpost_conformance::client::Client;
@@ -19,7 +20,10 @@ const DISTINCT_BYTES: usize = 16 << 20;
 
 /// The values, by their size. Each is generated on first use.
 static VALUES: LazyLock<HashMap<usize, Vec<OnceLock<Vec<u8>>>>> = LazyLock::new(|| {
-    let sizes = RESOURCES.iter().flat_map(|resource| resource.sizes);
+    let sizes = RESOURCES
+        .into_iter()
+        .chain([&NODES])
+        .flat_map(|it| it.sizes);
     let slots = |&bytes| (bytes, vec![OnceLock::new(); DISTINCT_BYTES / bytes]);
     sizes.map(slots).collect()
 });
@@ -59,17 +63,24 @@ pub const CONFIG_MAPS: Resource = Resource {
     changes: 2,
     sizes: &[500, 800, 1000, 1500, 2000, 3000, 6000, 50_000],
 };
-const EVENTS: Resource = Resource {
+pub const EVENTS: Resource = Resource {
     name: "events",
     objects: 600,
     changes: 35,
     sizes: &[600, 800],
 };
-const LEASES: Resource = Resource {
+pub const LEASES: Resource = Resource {
     name: "leases",
     objects: 0,
     changes: 25,
     sizes: &[500],
+};
+/// Only the replay in `kubernetes` has nodes.
+pub const NODES: Resource = Resource {
+    name: "minions",
+    objects: 0,
+    changes: 0,
+    sizes: &[8000, 14_000],
 };
 pub const RESOURCES: [&Resource; 4] = [&PODS, &CONFIG_MAPS, &EVENTS, &LEASES];
 
@@ -90,15 +101,20 @@ impl Resource {
         }
     }
 
+    /// The key of an object.
+    pub fn key(&self, object: u64) -> Bytes {
+        let (namespace, nth) = (object % NAMESPACES, object / NAMESPACES);
+        format!("/registry/{}/team-{namespace:04}/app-{nth:07}", self.name).into()
+    }
+
     /// Builds the put for an object. The value begins with the number `change`, from which a
     /// watcher computes when the put was scheduled to be sent.
     pub fn put(&self, object: u64, change: u64) -> pb::PutRequest {
         let (namespace, nth) = (object % NAMESPACES, object / NAMESPACES);
         let bytes = self.sizes[(namespace + nth) as usize % self.sizes.len()];
         let value = value(bytes, object.wrapping_add(change));
-        let key = format!("/registry/{}/team-{namespace:04}/app-{nth:07}", self.name);
         pb::PutRequest {
-            key: key.into(),
+            key: self.key(object),
             value: [&change.to_be_bytes()[..], value].concat().into(),
             ..Default::default()
         }

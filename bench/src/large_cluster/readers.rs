@@ -29,11 +29,19 @@ fn record(latencies: &Recorded, since: Instant) {
     latencies.push(since.elapsed());
 }
 
-/// Watches each resource, and the pods of each namespace. Returns when all watches are created.
-pub async fn watch(client: Client) -> Streaming<pb::WatchResponse> {
+/// Each resource, and the pods of each namespace.
+pub fn watched() -> impl Iterator<Item = pb::RangeRequest> {
     let namespaces = (0..NAMESPACES).map(|namespace| PODS.range(Some(namespace)));
-    let ranges = namespaces.chain(RESOURCES.map(|resource| resource.range(None)));
+    namespaces.chain(RESOURCES.map(|resource| resource.range(None)))
+}
+
+/// Watches these ranges on one stream. Returns when all watches are created.
+pub async fn watch(
+    client: Client,
+    ranges: impl IntoIterator<Item = pb::RangeRequest>,
+) -> Streaming<pb::WatchResponse> {
     let requests: Vec<_> = ranges
+        .into_iter()
         .map(|range| pb::WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
                 key: range.key,
@@ -55,7 +63,7 @@ pub async fn watch(client: Client) -> Streaming<pb::WatchResponse> {
 }
 
 /// Records the latency of each event, measured from the time when its change was scheduled to be
-/// sent.
+/// sent. A deletion has no value that would tell that time, and is left out.
 pub async fn receive(
     mut answers: Streaming<pb::WatchResponse>,
     due: impl Fn(u64) -> Instant,
@@ -65,31 +73,39 @@ pub async fn receive(
         assert!(!answer.canceled, "{}", answer.cancel_reason);
         for event in answer.events {
             let value = event.kv.expect("an event has a key").value;
-            let number = value.first_chunk().expect("a value begins with a number");
-            record(&latencies, due(u64::from_be_bytes(*number)));
+            if let Some(number) = value.first_chunk() {
+                record(&latencies, due(u64::from_be_bytes(*number)));
+            }
         }
     }
 }
 
 /// Lists all pods in pages, again and again.
 pub async fn list_pages(kind: Kind, client: Client, latencies: Recorded) {
-    let kv = client.kv.max_decoding_message_size(usize::MAX);
     let mut request = PODS.range(None);
-    request.limit = PAGE_KEYS;
     loop {
         let sent = Instant::now();
-        let page = retry(kind, || {
-            let (mut kv, request) = (kv.clone(), request.clone());
-            async move { kv.range(request).await }
-        });
-        let page = page.await.expect("a page is answered").into_inner();
+        if !read_page(kind, &client, &mut request).await {
+            request = PODS.range(None);
+        }
         record(&latencies, sent);
-        request.key = match page.kvs.last().filter(|_| page.more) {
-            Some(last) => [&last.key[..], b"\0"].concat().into(),
-            None => PODS.range(None).key,
-        };
         sleep(PAGE_PAUSE).await;
     }
+}
+
+/// Reads the first page of a range, and removes its keys from the range. Returns whether more keys
+/// follow.
+pub async fn read_page(kind: Kind, client: &Client, range: &mut pb::RangeRequest) -> bool {
+    range.limit = PAGE_KEYS;
+    let page = retry(kind, || {
+        let (mut kv, request) = (client.kv.clone(), range.clone());
+        async move { kv.range(request).await }
+    });
+    let page = page.await.expect("a page is answered").into_inner();
+    if let Some(last) = page.kvs.last() {
+        range.key = [&last.key[..], b"\0"].concat().into();
+    }
+    page.more
 }
 
 /// Lists the config maps of some namespaces as a stream, again and again.
