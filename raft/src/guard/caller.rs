@@ -1,6 +1,6 @@
 //! The members at the two ends of a call, and the versions of the caller.
 
-use super::Origin;
+use super::Founding;
 use std::fmt;
 
 /// The oldest version of the peer protocol that this version supports.
@@ -22,7 +22,7 @@ pub struct Caller {
     /// The newest feature level that the caller can apply.
     pub feature_level: u32,
     /// How the caller's log began.
-    pub origin: Origin,
+    pub origin: Founding,
 }
 
 impl fmt::Debug for Caller {
@@ -44,7 +44,7 @@ impl Caller {
             to,
             protocol: PROTOCOL_MAX,
             feature_level: sternpost_storage::feature_level::supported(),
-            origin: Origin::Unknown,
+            origin: Founding::Unknown,
         }
     }
 }

@@ -15,7 +15,7 @@ use sternpost_storage::{MemberId, ReadView};
 
 /// How a member's log began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum Founding {
     /// The member has forgotten that timeline, or the call names none.
     Unknown,
     /// The member hasn't applied the entry that begins the timeline.
@@ -32,10 +32,10 @@ pub enum Origin {
     },
 }
 
-pub(super) fn origin(parts: &GuardParts) -> Origin {
+pub(super) fn origin(parts: &GuardParts) -> Founding {
     let view = parts.reads.view();
     match view.is_new_cluster() {
-        true => Origin::Pending {
+        true => Founding::Pending {
             log_end: parts.log.range().end,
         },
         false => origin_of(view.lineage(), parts.identity.cluster_id),
@@ -44,10 +44,10 @@ pub(super) fn origin(parts: &GuardParts) -> Origin {
 
 /// Refuses a caller whose log began with another timeline, or that a forced cluster has left behind.
 pub(super) fn admit(guard: &Guard, caller: &Caller) -> Result<(), Refusal> {
-    let Origin::Timeline { id: theirs, forced } = caller.origin else {
+    let Founding::Timeline { id: theirs, forced } = caller.origin else {
         return Ok(());
     };
-    let Origin::Timeline {
+    let Founding::Timeline {
         id: own,
         forced: own_forced,
     } = guard.origin()
@@ -73,7 +73,7 @@ fn knows(view: &ReadView, member: MemberId) -> bool {
 pub(super) fn admit_leader(guard: &Guard, caller: &Caller) -> Result<(), Refusal> {
     let view = guard.parts.reads.view();
     match (caller.origin, view.applied()) {
-        (Origin::Pending { log_end }, Some(applied))
+        (Founding::Pending { log_end }, Some(applied))
             if log_end <= applied.index && !view.is_new_cluster() =>
         {
             Err(Refusal::Founder)
@@ -83,16 +83,16 @@ pub(super) fn admit_leader(guard: &Guard, caller: &Caller) -> Result<(), Refusal
 }
 
 /// Forced and diverged timelines continue the log of their parent.
-fn origin_of(lineage: &[Timeline], cluster_id: u64) -> Origin {
+fn origin_of(lineage: &[Timeline], cluster_id: u64) -> Founding {
     let begins_log = |it: &&Timeline| !matches!(it.cause(), Cause::Forced | Cause::Diverged);
     let id = match lineage.iter().find(begins_log) {
         Some(first) if first.id != 0 => first.id,
-        None if !lineage.is_empty() => return Origin::Unknown,
+        None if !lineage.is_empty() => return Founding::Unknown,
         _ => cluster_id,
     };
     let since = lineage.iter().take_while(|it| !begins_log(it));
     let forced = since.filter(|it| it.cause() == Cause::Forced).count() as u64;
-    Origin::Timeline { id, forced }
+    Founding::Timeline { id, forced }
 }
 
 #[cfg(test)]
@@ -110,11 +110,11 @@ mod tests {
             };
             origin_of(&lineage.iter().map(timeline).collect::<Vec<_>>(), 9)
         };
-        let begun = |id, forced| Origin::Timeline { id, forced };
+        let begun = |id, forced| Founding::Timeline { id, forced };
         assert_eq!(origin(&[]), begun(9, 0));
         assert_eq!(origin(&[(2, Forced), (9, Unknown)]), begun(9, 1));
         assert_eq!(origin(&[(3, Diverged), (1, Founded)]), begun(1, 0));
         assert_eq!(origin(&[(2, Restored), (1, Forced)]), begun(2, 0));
-        assert_eq!(origin(&[(3, Forced), (2, Forced)]), Origin::Unknown);
+        assert_eq!(origin(&[(3, Forced), (2, Forced)]), Founding::Unknown);
     }
 }

@@ -31,7 +31,7 @@ pub(crate) use self::{
 };
 pub use self::{
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
-    founding::Origin,
+    founding::Founding,
 };
 
 use crate::{
@@ -111,7 +111,7 @@ impl Guard {
     }
 
     /// How this member's log began.
-    pub fn origin(&self) -> Origin {
+    pub fn origin(&self) -> Founding {
         founding::origin(&self.parts)
     }
 

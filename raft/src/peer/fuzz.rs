@@ -1,6 +1,6 @@
 //! Fuzzes the decoders of the peer port.
 
-use super::{caller::Caller, codec::Convert};
+use super::wire::{caller::Caller, codec::Convert};
 use crate::{guard::history, types::TypeConfig};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,

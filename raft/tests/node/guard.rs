@@ -11,7 +11,7 @@ use sternpost_proto::internal::{
 };
 use sternpost_raft::{
     Bootstrap, MembershipChange, NodeOptions, RaftNode,
-    peer::{Caller, Origin, PeerError},
+    peer::{Caller, Founding, PeerError},
 };
 use sternpost_storage::MemberId;
 use tokio::time::timeout;
@@ -420,12 +420,12 @@ async fn callers_without_term_ids_are_told_apart_by_their_timelines() {
         node.endpoint()
             .admit_leader(&caller, &pb::History::default())
     };
-    let begun = |id, forced| Origin::Timeline { id, forced };
+    let begun = |id, forced| Founding::Timeline { id, forced };
     admit(begun(4, 1)).unwrap();
     assert_refused(admit(begun(9, 1)), "founded separately");
     assert_refused(admit(begun(4, 0)), "forced without the caller");
     assert_refused(
-        admit(Origin::Pending { log_end: 2 }),
+        admit(Founding::Pending { log_end: 2 }),
         "is founding a cluster",
     );
     // A listed member may still replay the log.

@@ -1,4 +1,4 @@
-//! Tells a calling member that its connection makes progress. `raft/src/peer/link/receipts.rs` is
+//! Tells a calling member that its connection makes progress. `raft/src/peer/client/link/receipts.rs` is
 //! the other side.
 
 use futures_util::{

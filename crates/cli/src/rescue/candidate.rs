@@ -1,6 +1,6 @@
 //! A state that the sources can yield, and the way to build it.
 
-use super::history::History;
+use super::history::DataCopy;
 use crate::{
     backup::{Backups, text_field},
     print::Field,
@@ -24,7 +24,7 @@ pub struct Candidate {
     /// only a restore can apply them.
     pub tail: Option<Tail>,
     pub condition: Condition,
-    pub history: History,
+    pub history: DataCopy,
     /// Empty for backups.
     pub members: Members,
     /// The member whose log has led to the state; 0 if there is none.
@@ -68,7 +68,7 @@ pub enum Condition {
 
 impl Candidate {
     /// A candidate without logs and members.
-    pub fn new(name: String, base: Base, condition: Condition, history: History) -> Self {
+    pub fn new(name: String, base: Base, condition: Condition, history: DataCopy) -> Self {
         Self {
             name,
             base,
@@ -92,7 +92,7 @@ impl Candidate {
         let view = &state.view;
         let members = Members::from_iter(view.members().iter().map(|it| (it.0.0, it.1.clone())));
         let voters = members.iter().filter(|it| !it.1.is_learner).map(|it| it.0);
-        let history = History {
+        let history = DataCopy {
             cluster_id: owner.cluster_id,
             lineage: lineage::of(view.lineage(), owner.cluster_id),
             term: view.applied().map(|it| it.term),
@@ -110,7 +110,7 @@ impl Candidate {
             compacted: view.compact_revision(),
             is_unused: view.is_new_cluster(),
             terms: view.term_history(),
-            ..History::default()
+            ..DataCopy::default()
         };
         Self {
             members,
@@ -130,14 +130,14 @@ impl Candidate {
             return Ok(None);
         };
         let terms = timeline.newest_history(&backups.repository, last);
-        let history = History {
+        let history = DataCopy {
             cluster_id: u64::from_str_radix(&timeline.cluster, 16).unwrap_or(0),
             lineage: timeline.lineage.clone(),
             last: last.point(),
             committed: last.point(),
             named: timeline.names().map(|it| it.point()).collect(),
             terms: backups.runtime.block_on(terms)?,
-            ..History::default()
+            ..DataCopy::default()
         };
         let base = Base::Backups(location);
         Ok(Some(Self::new(

@@ -2,7 +2,7 @@
 
 use super::{
     candidate::{Base, Candidate, Condition, Members},
-    history::{Changes, History},
+    history::{Changes, DataCopy},
 };
 use serde_json::Value;
 use std::{
@@ -49,14 +49,14 @@ impl SnapshotFile {
         };
         let terms = origin.as_ref().and_then(|it| it.history.clone());
         let (timelines, last) = origin.map_or((Vec::new(), unplaced), |it| (it.lineage, it.point));
-        let history = History {
+        let history = DataCopy {
             lineage: lineage::of(&timelines, 0),
             term: term.and_then(|it| Some(u64::from_be_bytes(it.try_into().ok()?))),
             last,
             committed: last,
             compacted,
             terms: terms.unwrap_or_default(),
-            ..History::default()
+            ..DataCopy::default()
         };
         let name = path.display().to_string();
         let candidate = Candidate {

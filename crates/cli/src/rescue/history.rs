@@ -22,7 +22,7 @@ const COMPARED_REVISIONS: i64 = 1000;
 
 /// The part of a history that a directory, a snapshot or the backups of one timeline hold.
 #[derive(Clone, Default)]
-pub struct History {
+pub struct DataCopy {
     pub cluster_id: u64,
     /// The timeline, followed by its ancestors.
     pub lineage: Vec<Branch>,
@@ -40,7 +40,7 @@ pub struct History {
     pub compacted: i64,
     /// Whether the cluster was founded or restored, and has never served.
     pub is_unused: bool,
-    /// The changes in the [`History::compared_revisions`] of all copies; `None` for backups.
+    /// The changes in the [`DataCopy::compared_revisions`] of all copies; `None` for backups.
     pub changes: Option<Changes>,
     /// The users, roles and leases; `None` for backups.
     pub keyless: Option<Keyless>,
@@ -67,7 +67,7 @@ impl Changes {
     }
 }
 
-impl History {
+impl DataCopy {
     /// The ID of the timeline.
     pub fn timeline(&self) -> u64 {
         self.lineage[0].timeline
@@ -297,26 +297,26 @@ pub(super) mod tests {
     use sternpost_backup::lineage;
 
     /// A log with one write per entry, in these terms.
-    pub fn log(terms: &[u32], committed: usize) -> History {
+    pub fn log(terms: &[u32], committed: usize) -> DataCopy {
         let point = |(index, term): (u32, &u32)| StatePoint {
             index: index.into(),
             revision: i64::from(index) + 1,
             digest: *term,
         };
         let points: Vec<_> = (1..).zip(terms).map(point).collect();
-        History {
+        DataCopy {
             lineage: lineage::of(&[], 7),
             term: terms.last().copied().map(u64::from),
             last: points[points.len() - 1],
             committed: points[committed - 1],
             points,
-            ..History::default()
+            ..DataCopy::default()
         }
     }
 
-    pub fn backups(terms: &[u32]) -> History {
+    pub fn backups(terms: &[u32]) -> DataCopy {
         let log = log(terms, terms.len());
-        History {
+        DataCopy {
             term: None,
             points: Vec::new(),
             named: log.points.clone(),
@@ -325,7 +325,7 @@ pub(super) mod tests {
     }
 
     /// A stopped member whose entries change no key: a term, and the ID of a command or 0.
-    pub fn stopped(entries: &[(u64, u32)], committed: u64) -> History {
+    pub fn stopped(entries: &[(u64, u32)], committed: u64) -> DataCopy {
         let fingerprint = |&(term, checksum): &(u64, u32)| Fingerprint {
             term,
             checksum,
@@ -336,17 +336,17 @@ pub(super) mod tests {
             revision: 2,
             digest: entries[..index as usize].iter().map(|it| it.1).sum(),
         };
-        History {
+        DataCopy {
             lineage: lineage::of(&[], 7),
             term: entries.last().map(|it| it.0),
             last: point(entries.len() as u64),
             committed: point(committed),
             entries: (1..).zip(entries.iter().map(fingerprint)).collect(),
-            ..History::default()
+            ..DataCopy::default()
         }
     }
 
-    fn restored_at(parent_revision: i64) -> History {
+    fn restored_at(parent_revision: i64) -> DataCopy {
         let mut history = log(&[1; 9], 9);
         history.lineage.insert(
             0,
@@ -403,7 +403,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_snapshot_of_etcd_is_compared_by_its_changes() {
-        let with_rows = |mut history: History, values: &[&str]| {
+        let with_rows = |mut history: DataCopy, values: &[&str]| {
             history.keyless = Some(Keyless::default());
             let changes = history.changes.insert(Changes::default());
             for (revision, value) in (2_i64..).zip(values) {
@@ -468,7 +468,7 @@ pub(super) mod tests {
 
     #[test]
     fn neither_of_two_histories_contains_the_other() {
-        let unrelated = History {
+        let unrelated = DataCopy {
             lineage: lineage::of(&[], 9),
             ..log(&[1], 1)
         };

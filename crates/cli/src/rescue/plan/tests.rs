@@ -2,13 +2,13 @@ use super::*;
 use crate::rescue::{
     candidate::{Base, Condition, Tail},
     history::{
-        History,
+        DataCopy,
         tests::{backups, log, stopped},
     },
 };
 
 /// The directory of one of three voters.
-fn member(id: u64, condition: Condition, history: History) -> Candidate {
+fn member(id: u64, condition: Condition, history: DataCopy) -> Candidate {
     let record = |id| MemberRecord {
         name: format!("m{id}"),
         ..MemberRecord::default()
@@ -20,11 +20,11 @@ fn member(id: u64, condition: Condition, history: History) -> Candidate {
     }
 }
 
-fn intact(id: u64, history: History) -> Candidate {
+fn intact(id: u64, history: DataCopy) -> Candidate {
     member(id, Condition::Intact, history)
 }
 
-fn archive(history: History) -> Candidate {
+fn archive(history: DataCopy) -> Candidate {
     Candidate::new(
         "backups".to_owned(),
         Base::Backups(0),
