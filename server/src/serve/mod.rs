@@ -238,6 +238,7 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
         role.readiness.get_or_init(|| supervisor.readiness.clone());
     }
     let is_recovered = matches!(start, Start::Recovered);
+    role.may_have_rival.send_replace(true);
     let gates = Gates {
         rivals: RivalCheck::new(&node, &config, &dir, &peers.grpc, is_recovered),
         root_password,
@@ -346,6 +347,7 @@ async fn prepare(
     gates: Gates,
 ) -> io::Result<()> {
     gates.rivals.run().await.map_err(io::Error::other)?;
+    services.member.role.may_have_rival.send_replace(false);
     services.wait_published().await;
     if let Some(supervisor) = supervisor {
         supervisor.readiness.granted().await;

@@ -80,6 +80,7 @@ impl Hosts {
             "--sternpost-if-backups-exist=restore".to_owned(),
             "--sternpost-replace-lost-members".to_owned(),
             "--unsafe-no-fsync".to_owned(),
+            "--bcrypt-cost=4".to_owned(),
             // Slow timers save CPU time, and keep a leader in office on a busy machine.
             "--heartbeat-interval=400".to_owned(),
             "--election-timeout=2000".to_owned(),

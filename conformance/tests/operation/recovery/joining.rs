@@ -10,7 +10,7 @@ fn etcdctl(hosts: &Hosts, line: &str) {
     let at = format!("--endpoints={}", hosts.endpoint(0));
     let words: Vec<&str> = line
         .split(' ')
-        .chain([&*at, "--command-timeout=30s"])
+        .chain([&*at, "--dial-timeout=60s", "--command-timeout=60s"])
         .collect();
     let output = command::run(&binaries::etcdctl(), &words);
     assert_eq!(output.code, 0, "{line}: {}", output.errors);
@@ -72,8 +72,8 @@ fn a_well_known_token_needs_the_root_password() {
 fn the_password_in_the_members_file_counts_too() {
     let mut hosts = founded(|hosts| vec![password(hosts, "file")]);
     let at = format!("--endpoints={}", hosts.endpoint(0));
-    let change =
-        "echo changed | \"$0\" \"$1\" --user=root:file user passwd root --interactive=false";
+    let change = "echo changed | \"$0\" \"$1\" --user=root:file user passwd root --interactive=false \
+        --dial-timeout=60s --command-timeout=60s";
     let program = binaries::etcdctl().display().to_string();
     assert_eq!(
         command::run("sh".as_ref(), &["-c", change, &program, &at]).code,

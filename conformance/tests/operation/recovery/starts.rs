@@ -195,11 +195,8 @@ fn a_leftover_reset_keeps_a_later_root_password() {
         "--sternpost-root-password-file={}",
         site.hosts.path("password")
     );
-    site.flags.extend([
-        file,
-        "--sternpost-reset-root-password".to_owned(),
-        "--bcrypt-cost=4".to_owned(),
-    ]);
+    site.flags
+        .extend([file, "--sternpost-reset-root-password".to_owned()]);
     site.start_all();
     poll("the reset has acted", || {
         site.shell("test -e volume0/member/password-reset").code == 0
