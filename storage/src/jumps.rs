@@ -64,6 +64,11 @@ impl ReadView {
         self.cluster().jumps.due
     }
 
+    /// Whether the revision has ever jumped.
+    pub fn has_jumped(&self) -> bool {
+        !self.cluster().jumps.made.is_empty()
+    }
+
     /// If a watch that starts at this revision continues a lost history, returns a revision at which
     /// it could start instead.
     pub fn after_lost_history(&self, start: i64) -> Option<i64> {

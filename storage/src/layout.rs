@@ -111,10 +111,14 @@ pub enum Marker {
     /// The data lacks entries that its member had acknowledged.
     OlderCopy,
     /// The cluster was rolled back, and its revision has not jumped yet. The text is the highest
-    /// revision that is known to be lost, or 0.
+    /// revision that is known to be lost, or 0. After a restore by etcdutl, it is the restored
+    /// revision, followed by [`RESTORED`].
     RolledBack,
     /// The member was removed, or replaces itself.
     Retired,
+    /// A restore or a forced start has made this the only member, and no start has yet found the old
+    /// hosts free of other clusters. The text has the former members' peer URLs, one on each line.
+    LeftBehind,
     /// A start has found another cluster in the place of this member's. The text says where.
     Rival,
     /// A recovery with a raised revision is requested and not finished.
@@ -134,6 +138,9 @@ pub enum Marker {
     MixedDiverged,
 }
 
+/// See [`Marker::RolledBack`].
+pub const RESTORED: &str = " restored";
+
 impl Marker {
     /// The marker's file.
     pub fn path(self, member: &Path) -> PathBuf {
@@ -141,6 +148,7 @@ impl Marker {
             Self::OlderCopy => "acknowledged",
             Self::RolledBack => "rolled-back",
             Self::Retired => "retired",
+            Self::LeftBehind => "left-behind",
             Self::Rival => "rival",
             Self::Recover => "recover",
             Self::Forced => "forced",

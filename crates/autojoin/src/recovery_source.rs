@@ -51,6 +51,14 @@ impl Backups {
     ) -> anyhow::Result<Source<'a>> {
         let end = match self {
             _ if preference == Preference::Member => None,
+            Self::Listed(found)
+                if preference == Preference::Newest && !found.rolled_back.is_empty() =>
+            {
+                bail!(
+                    "a rollback of the cluster has lost the archived writes of the timelines {:?}: restore them with `sternpost snapshot restore --timeline`, or give them up with --from member or --from backups",
+                    found.rolled_back
+                )
+            }
             Self::Listed(found) => found.end.as_ref(),
             Self::Unreadable(error) => bail!(
                 "the backups may be newer than the members, but can't be read: {error}; repair that, or add --from member"
@@ -219,7 +227,7 @@ mod tests {
         };
         Backups::Listed(Box::new(FindArchiveEndResponse {
             end: Some(end),
-            highest_revision: 0,
+            ..Default::default()
         }))
     }
 
@@ -245,7 +253,13 @@ mod tests {
             Backups::Listed(Box::default()),
             Backups::Unreadable("403".to_owned()),
         );
+        let rolled_back = Backups::Listed(Box::new(FindArchiveEndResponse {
+            rolled_back: vec![7],
+            ..Default::default()
+        }));
         for (backups, preference, expected) in [
+            (rolled_back.clone(), Newest, "asks"),
+            (rolled_back, Member, "m []"),
             (backups(&[(2, 20)], false), Newest, "m []"),
             (backups(&[(2, 60)], false), Newest, "backups []"),
             (

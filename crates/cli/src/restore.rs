@@ -218,7 +218,8 @@ impl Target {
             known_revision: sources.known_revision,
             compacts: newest.has_open_tail(),
         };
-        let revision = self.restore(due, |store, scratch| {
+        let former = sources.candidates.iter().flat_map(|it| it.members.clone());
+        let revision = self.restore(due, &former.collect(), |store, scratch| {
             let compactions;
             (compactions, members) = rescue::fill(sources, newest, store, scratch)?;
             Ok(compactions)
@@ -256,12 +257,13 @@ impl Target {
             known_revision: recovery.highest_revision(),
             compacts: false,
         };
-        self.restore(due, |store, _| recovery.restore(store))?;
+        let former = members_in(&recovery.base.file);
+        self.restore(due, &former, |store, _| recovery.restore(store))?;
         eprintln!("{}", recovery.summary());
         let revision = recovery.reached.revision;
         let into = self.config.data_dir.display();
         eprintln!("restored revision {revision} from {url} into {into}");
-        self.print_steps_for(&recovery.base.file);
+        self.print_steps_for(&former);
         Ok(())
     }
 
@@ -273,19 +275,21 @@ impl Target {
             eprintln!("checking {from}: {}", print::length(file.bytes()));
             file.check()?;
         }
-        self.restore(DueJump::default(), |store, _| import(&file, store))?;
+        let former = members_in(&file);
+        self.restore(DueJump::default(), &former, |store, _| import(&file, store))?;
         tracing::info!(path = %from, "data-dir" = %into, "restored snapshot");
         eprintln!("restored {from} into {into}");
-        self.print_steps_for(&file);
+        self.print_steps_for(&former);
         Ok(())
     }
 
     /// Creates the member's data directory, and returns the revision of the data. `fill` writes the
     /// data into the store, and gets a directory for temporary files. `due` is the jump that these
-    /// sources need.
+    /// sources need, and `former` are their members.
     fn restore(
         &self,
         due: DueJump,
+        former: &Members,
         fill: impl FnOnce(&mut Importer, &Path) -> anyhow::Result<Compactions>,
     ) -> anyhow::Result<i64> {
         let (mut advice, mut revision) = (None, 0);
@@ -308,6 +312,10 @@ impl Target {
             Ok((finished, scheduled))
         })?;
         let into = &self.config.data_dir;
+        if self.is_alone() {
+            let urls = former.iter().flat_map(|it| &it.1.peer_urls);
+            bootstrap::leave_behind(&layout::member(into), urls)?;
+        }
         // The data is complete, and root may lack the right to change owners, as in a container.
         if let Err(error) = restore_owner_of_member(into, &self.config.wal_dir) {
             let into = into.display();
@@ -339,10 +347,9 @@ impl Target {
     }
 
     /// Prints the next steps if one member has taken the place of the several in a snapshot.
-    fn print_steps_for(&self, file: &File) {
-        let members = members_in(file);
+    fn print_steps_for(&self, members: &Members) {
         if members.len() > 1 {
-            self.print_steps(&members, &[]);
+            self.print_steps(members, &[]);
         }
     }
 

@@ -67,6 +67,8 @@ pub struct Guard {
     pub(crate) foreign_leader: watch::Sender<()>,
     /// Tells this process from others that have copies of its data.
     pub(crate) started_unix_nanos: u64,
+    /// True while the start looks for another cluster on this one's hosts.
+    pub may_have_rival: watch::Sender<bool>,
     /// Notified once the marker of a rollback is set.
     pub rolled_back: Notify,
     /// The refusals of other histories that were logged.
@@ -89,6 +91,7 @@ impl Guard {
             acknowledged: Arc::default(),
             foreign_leader: watch::Sender::default(),
             started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64),
+            may_have_rival: watch::Sender::default(),
             rolled_back: Notify::new(),
             reported: Mutex::default(),
         }

@@ -6,7 +6,7 @@
 
 use super::Guard;
 use crate::types::clock_term;
-use sternpost_proto::internal::{LogId, MembersResponse};
+use sternpost_proto::internal::{LogId, MembersResponse, TermSpan};
 
 impl Guard {
     /// If this member was restored and has not served since, the term of that time.
@@ -17,18 +17,28 @@ impl Guard {
         (unix_millis > 0).then(|| clock_term::at(unix_millis))
     }
 
-    /// Whether the answer is from a cluster without this member, whose log began with a restore after
-    /// this member's last leader was elected.
+    /// Whether the answer is from a cluster with another log, which doesn't list this member, and was
+    /// restored after this member's own restore and its last election.
     pub fn is_replaced_by(&self, answer: &MembersResponse) -> bool {
-        let own = self.parts.identity;
+        let (identity, own) = (self.parts.identity, self.history());
         let mut listed = answer.members.iter().filter_map(|it| it.node.as_ref());
-        let is_listed =
-            answer.cluster_id == own.cluster_id && listed.any(|it| it.id == own.member_id);
-        let terms = answer.history.iter().flat_map(|it| &it.applied);
-        let first = terms.map(|it| it.term).find(|term| *term > 1);
-        let last = self.parts.log.marks().last.map(|it| it.leader_id.term);
-        let is_later = |(first, last): (u64, u64)| first > last.max(clock_term::MIN);
-        !is_listed && first.zip(last).is_some_and(is_later)
+        let is_listed = answer.cluster_id == identity.cluster_id
+            && listed.any(|it| it.id == identity.member_id);
+        let Some(last) = self.parts.log.marks().last.filter(|_| !is_listed) else {
+            return false;
+        };
+        let since = self.restored_term().unwrap_or(clock_term::MIN);
+        let theirs = answer.history.as_ref().map_or(&[][..], |it| &it.applied);
+        // A forced cluster continues the log, and tells this member that it is removed.
+        let is_shared = |span: &TermSpan| {
+            let mut known = own.applied.iter().chain(&own.logged);
+            span.term > 1
+                && span.id != 0
+                && known.any(|it| (it.term, it.id) == (span.term, span.id))
+        };
+        let first = theirs.iter().find(|it| it.term > clock_term::MIN);
+        !theirs.iter().any(is_shared)
+            && first.is_some_and(|it| it.term > since.max(last.leader_id.term))
     }
 
     /// Whether the last leader of a log was elected before this member was restored. The restored

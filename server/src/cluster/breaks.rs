@@ -85,12 +85,23 @@ async fn jump_if_rolled_back(proposer: &Proposer) -> io::Result<()> {
     }
     wait_for_level(proposer).await;
     let text = Marker::RolledBack.read(&dir)?.unwrap_or_default();
-    let jump = DueJump {
-        known_revision: text.trim().parse().unwrap_or(0),
-        compacts: true,
+    let restored = text.trim().strip_suffix(layout::RESTORED);
+    let known_revision = restored.unwrap_or(text.trim()).parse().unwrap_or(0);
+    let jump = async |from, compacts| {
+        let jump = DueJump {
+            known_revision,
+            compacts,
+        };
+        while proposer.jump(from, jump).await.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        }
     };
-    while proposer.jump(0, jump).await.is_err() {
-        sleep(RETRY_INTERVAL).await;
+    // A restored history stays valid, unless a write has used a revision again.
+    if restored.is_some() {
+        jump(known_revision, false).await;
+    }
+    if restored.is_none() || !proposer.member.node.reads().view().has_jumped() {
+        jump(0, true).await;
     }
     proposer.member.node.raise_term().await;
     // Another rollback may have been recorded meanwhile.

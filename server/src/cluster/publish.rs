@@ -33,7 +33,13 @@ const NO_QUORUM: &str = "clients are served once a majority of the voters runs; 
 /// first reads the current state, so that a proposal that timed out but took effect is not
 /// repeated.
 pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: CancellationToken) {
-    let mut may_have_rival = reader.member.role.may_have_rival.subscribe();
+    let mut may_have_rival = reader
+        .member
+        .node
+        .endpoint()
+        .guard()
+        .may_have_rival
+        .subscribe();
     let _ = may_have_rival.wait_for(|it| !it).await;
     while let Err(error) = try_publish(&reader, &proposer).await {
         tracing::warn!(

@@ -271,7 +271,7 @@ async fn linearizable(member: &Member) -> Result<(), String> {
         read = read => match read {
             // After the read, which makes the list of members current.
             Ok(Ok(())) if member.is_joining() => Err("this member has no vote yet".to_owned()),
-            Ok(Ok(())) if *member.role.may_have_rival.borrow() => Err("this member is still starting".to_owned()),
+            Ok(Ok(())) if *member.node.endpoint().guard().may_have_rival.borrow() => Err("this member is still starting".to_owned()),
             Ok(Ok(())) => Ok(()),
             // A client's read gets a timeout here, as in etcd, but an operator needs the reason.
             Ok(Err(ReadIndexError::NoLeader)) => Err(ApiError::NoLeader.text().to_owned()),

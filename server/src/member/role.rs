@@ -7,7 +7,6 @@ use std::sync::{
 };
 use sternpost_autojoin::Readiness;
 use sternpost_storage::{MemberId, ReadView};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The role of this member. Every request reads it, so it consists of atomics.
@@ -17,8 +16,6 @@ pub struct MemberRole {
     pub readiness: OnceLock<Arc<Readiness>>,
     /// Set when a call waits for an entry, and cleared by the next heartbeat.
     pub has_waited: AtomicBool,
-    /// True until the start has looked for another cluster on this one's hosts.
-    pub may_have_rival: watch::Sender<bool>,
     learner: AtomicBool,
     requires_auth: AtomicBool,
     removed: CancellationToken,

@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 use sternpost_autojoin::Archive;
-use sternpost_backup::{Catalog, Recipients, Repository, Timeline, lineage};
+use sternpost_backup::{Catalog, Recipients, Repository, Scope, Timeline, lineage};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
 use sternpost_raft::RaftNode;
@@ -87,8 +87,11 @@ impl Archive for MemberArchive {
                 }
                 None => None,
             };
+            let left_out = catalog.left_out(repository, &Scope::default()).await;
+            let lost = left_out.iter().filter(|it| it.is_rolled_back);
             Ok(FindArchiveEndResponse {
                 end,
+                rolled_back: lost.map(|it| it.timeline.id).collect(),
                 highest_revision,
             })
         })

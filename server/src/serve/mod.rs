@@ -32,7 +32,7 @@ use anyhow::anyhow;
 use join::AutoJoin;
 use signals::Signals;
 use sockets::{ListenerServices, Sockets};
-use start::{Decided, Start, Starter};
+use start::{Decided, Starter};
 use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
 use sternpost_auth::Tokens;
 use sternpost_autojoin::{Restart, Supervisor};
@@ -237,10 +237,8 @@ fn serve(mut config: Config) -> anyhow::Result<ExitReason> {
     if let Some(supervisor) = &supervisor {
         role.readiness.get_or_init(|| supervisor.readiness.clone());
     }
-    let is_recovered = matches!(start, Start::Recovered);
-    role.may_have_rival.send_replace(true);
     let gates = Gates {
-        rivals: RivalCheck::new(&node, &config, &dir, &peers.grpc, is_recovered),
+        rivals: RivalCheck::new(&node, &config, &dir, &peers.grpc)?,
         root_password,
     };
     let ended = runtime()?.block_on(async {
@@ -346,8 +344,13 @@ async fn prepare(
     supervisor: Option<&Supervisor>,
     gates: Gates,
 ) -> io::Result<()> {
-    gates.rivals.run().await.map_err(io::Error::other)?;
-    services.member.role.may_have_rival.send_replace(false);
+    let mut rivals = gates.rivals;
+    rivals.run().await.map_err(io::Error::other)?;
+    services.spawn(async move {
+        if let Err(error) = rivals.follow().await {
+            exit_fatally(&error.to_string());
+        }
+    });
     services.wait_published().await;
     if let Some(supervisor) = supervisor {
         supervisor.readiness.granted().await;

@@ -167,18 +167,10 @@ impl Starter<'_> {
                 state.replace_data(|config| staged_restore::install(config, &recovered))?;
                 state.is_recovered = true;
             }
-            Decision::AskMembers => {
-                let stored = state.survey.stored.clone().unwrap_or_default();
-                let members = &self.peers.grpc;
-                state.survey.others_run = Some(if facts.force.is_some_and(|it| it.is_repeated) {
-                    bootstrap::others_run(&stored, members)
-                } else {
-                    bootstrap::others_are_better(&stored, &state.config, members)
-                });
-            }
+            Decision::AskMembers => self.ask_members(facts, state)?,
             Decision::IgnoreForce => {
                 tracing::warn!(
-                    "ignoring --force-new-cluster, because this member has no data, or other members run: remove the flag, or stop the others and start again; if they have no quorum and no newer data, one start without the flag lets it act again"
+                    "ignoring --force-new-cluster, because this member has no data, or other members run: remove the flag, or stop the others and start again"
                 );
                 state.config.force_new_cluster = false;
             }
@@ -207,6 +199,21 @@ impl Starter<'_> {
             taken => taken?,
         }
         state.survey.has_checked_etcd = true;
+        Ok(())
+    }
+
+    fn ask_members(&self, facts: &Facts, state: &mut Starting) -> anyhow::Result<()> {
+        let stored = state.survey.stored.clone().unwrap_or_default();
+        let is_repeated = facts.force.is_some_and(|it| it.is_repeated);
+        let runtime = super::runtime()?;
+        let asked = bootstrap::others_run(&stored, &state.config, &self.peers.grpc, is_repeated);
+        let others_run = runtime.block_on(asked);
+        // A DNS lookup that hangs must not delay the start.
+        runtime.shutdown_background();
+        if !others_run && facts.has_other_voters {
+            bootstrap::leave_behind(&state.dir.member, stored.own.iter().chain(&stored.others))?;
+        }
+        state.survey.others_run = Some(others_run);
         Ok(())
     }
 

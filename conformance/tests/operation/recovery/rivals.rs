@@ -1,11 +1,13 @@
 //! Starts that would leave two clusters on the hosts of one.
 
-use super::{hosts::poll, site::Site};
+use super::{hosts::poll, jump::RAISED, site::Site};
+use std::net::TcpListener;
+use sternpost_conformance::binaries;
 
 const FORCE: &str = "--force-new-cluster";
 const IGNORED: &str = "ignoring --force-new-cluster";
 const REPLACED: &str = "data is from before that restore";
-const SIBLING: &str = "but another cluster serves at";
+const SIBLING: &str = "but another cluster runs at";
 
 impl Site {
     /// A cluster with one write, which is in `saved.db`.
@@ -22,14 +24,22 @@ impl Site {
         self.members.clone().for_each(|nth| self.hosts.kill(nth));
     }
 
+    /// Restores `saved.db` on a host, for a cluster on `hosts`.
+    fn restore_among(&mut self, tool: &str, nth: usize, hosts: &[usize]) {
+        self.hosts.wipe(nth);
+        let url = |nth| self.hosts.peer_urls(nth..nth + 1);
+        let peers = Vec::from_iter(hosts.iter().map(|it| format!("m{it}={}", url(*it))));
+        self.run(&format!(
+            "{tool} snapshot restore saved.db --data-dir volume{nth} --name m{nth} \
+             --initial-cluster {} --initial-advertise-peer-urls {}",
+            peers.join(","),
+            url(nth)
+        ));
+    }
+
     /// Restores a host as a cluster of one, and starts it with `hosts` in `--initial-cluster`.
     fn restore_alone(&mut self, nth: usize, hosts: &[usize]) {
-        self.hosts.wipe(nth);
-        let url = self.hosts.peer_urls(nth..nth + 1);
-        self.run(&format!(
-            "sternpost snapshot restore saved.db --data-dir volume{nth} --name m{nth} \
-             --initial-cluster m{nth}={url} --initial-advertise-peer-urls {url}"
-        ));
+        self.restore_among("sternpost", nth, &[nth]);
         self.start_among(nth, "new", hosts);
     }
 
@@ -80,7 +90,9 @@ fn an_old_majority_stays_stopped_once_it_has_seen_the_restored_cluster() {
 #[test]
 fn a_stray_restore_keeps_no_member_from_its_leader() {
     let mut site = Site::saved(5);
-    site.restore_alone(0, &[0]);
+    site.restore_among("sternpost", 0, &[0]);
+    site.run("rm volume0/member/left-behind");
+    site.start_among(0, "new", &[0]);
     site.assert_keys(0);
     site.hosts.kill(1);
     site.write(2);
@@ -89,9 +101,58 @@ fn a_stray_restore_keeps_no_member_from_its_leader() {
 }
 
 #[test]
+fn an_old_majority_stops_if_the_restored_cluster_starts_just_after_it() {
+    let mut site = Site::saved(3);
+    site.kill_all();
+    site.restore_alone(0, &[0]);
+    site.write(0);
+    site.hosts.kill(0);
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    site.read(1);
+    site.start_among(0, "new", &[0]);
+    (1..3).for_each(|nth| site.wait_logged(nth, REPLACED));
+    site.assert_keys(0);
+}
+
+#[test]
+fn a_restored_cluster_is_restored_again_host_by_host() {
+    let mut site = Site::saved(3);
+    for _ in 0..2 {
+        for nth in 0..3 {
+            site.restore_among("sternpost", nth, &[0, 1, 2]);
+            let starts = |site: &Site| site.hosts.log(nth).matches("serving peer traffic").count();
+            let before = starts(&site);
+            site.start(nth, "new");
+            poll("it asks the others", || starts(&site) > before);
+        }
+        site.write(0);
+        (0..3).for_each(|nth| site.assert_keys(nth));
+        site.etcdctl(0, "snapshot save saved.db");
+    }
+}
+
+#[test]
+fn a_restore_by_etcdutl_is_a_break_too() {
+    let mut site = Site::saved(3);
+    let restored = site.revision;
+    site.kill_all();
+    site.restore_among(&format!("'{}'", binaries::etcdutl().display()), 0, &[0]);
+    site.start(0, "new");
+    poll("the revision and the term jump", || {
+        let header = site.header(0);
+        header.revision > RAISED as i64 && header.raft_term > RAISED
+    });
+    site.range(0, restored).expect("the history is kept");
+    site.write(0);
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    (1..3).for_each(|nth| site.wait_refused(nth, REPLACED, 1));
+}
+
+/// On kubeadm's first node, `--initial-cluster` lists no other host.
+#[test]
 fn a_restored_member_does_not_serve_beside_the_old_quorum() {
     let mut site = Site::saved(3);
-    site.restore_alone(0, &[0, 1, 2]);
+    site.restore_alone(0, &[0]);
     site.wait_refused(0, SIBLING, 1);
     site.write(1);
 }
@@ -105,33 +166,44 @@ fn a_restored_member_serves_beside_an_old_minority() {
 }
 
 #[test]
-fn of_separate_restores_on_each_host_only_the_first_serves_and_restarts() {
+fn of_separate_restores_that_start_together_one_serves() {
     let mut site = Site::saved(3);
     site.kill_all();
-    site.restore_alone(0, &[0, 1, 2]);
-    site.write(0);
-    site.restore_alone(1, &[0, 1, 2]);
-    site.wait_refused(1, SIBLING, 1);
-    // Its flags hide the first cluster from this one.
-    site.restore_alone(2, &[2]);
-    site.read(2);
-    site.hosts.kill(0);
-    site.start(0, "new");
-    site.assert_keys(0);
+    (0..3).for_each(|nth| site.restore_among("sternpost", nth, &[nth]));
+    site.start_all();
+    let stays = |nth: &usize| !site.hosts.log(*nth).contains(SIBLING);
+    poll("two members give way", || (0..3).filter(stays).count() < 2);
+    site.assert_keys((0..3).find(stays).expect("one member stays"));
 }
 
+/// Depending on who sees whom, one member is forced, or all ignore the flag.
 #[test]
-fn a_force_on_all_hosts_at_once_leaves_at_most_one_cluster() {
+fn a_force_on_all_hosts_at_once_leaves_one_cluster() {
     let mut site = Site::saved(3);
     site.kill_all();
     (0..3).for_each(|nth| site.start_forced(nth));
-    let has_given_way = |nth| [SIBLING, IGNORED].map(|it| site.hosts.log(nth).contains(it));
+    let gives_way = |nth: &usize| {
+        [SIBLING, IGNORED]
+            .iter()
+            .any(|it| site.hosts.log(*nth).contains(it))
+    };
     poll("two members give way", || {
-        (0..3)
-            .filter(|it| has_given_way(*it).contains(&true))
-            .count()
-            >= 2
+        (0..3).filter(gives_way).count() >= 2
     });
+    poll("a member serves", || {
+        (0..3).any(|nth| site.hosts.is_ready(nth))
+    });
+}
+
+#[test]
+fn a_force_is_ignored_beside_a_voter_that_does_not_answer() {
+    let mut site = Site::saved(3);
+    site.kill_all();
+    let address = format!("{}:2380", site.hosts.host(0));
+    poll("the port is free", || TcpListener::bind(&address).is_ok());
+    let _paused = TcpListener::bind(&address).expect("it is free");
+    site.start_forced(2);
+    site.wait_logged(2, IGNORED);
 }
 
 #[test]

@@ -18,7 +18,12 @@ use std::{
     path::Path,
 };
 use sternpost_config::Config;
-use sternpost_storage::layout;
+use sternpost_process::descriptors;
+use sternpost_storage::{
+    StorageOptions,
+    layout::{self, Marker},
+    offline::Replay,
+};
 
 const REPLACE: &str =
     "remove the member (etcdctl member remove), and add it again with an empty data directory";
@@ -81,7 +86,7 @@ pub(super) fn take_over(
             member.display()
         );
     }
-    let built = build(config, &source, &pending, replaced, &mode);
+    let built = build(config, (member, &source), &pending, replaced, &mode);
     if built.is_err() {
         // Remove the files of the failed attempt. If the removal fails, the next start cleans up.
         let _ = pending.remove();
@@ -250,7 +255,7 @@ fn conflict_error(source: &EtcdMember, state: &Path, found: &str) -> anyhow::Err
 /// Builds the new store and log next to the ones in use.
 fn build(
     config: &Config,
-    source: &EtcdMember,
+    (member, source): (&Path, &EtcdMember),
     pending: &PendingTakeover<'_>,
     replaced: ReplacedLog,
     mode: &ModeFile,
@@ -264,10 +269,29 @@ fn build(
         replaced,
     };
     let last = takeover::take_over(config, source, &target)?;
+    // An etcd that has had a leader has a higher term.
+    if last.term == 1 {
+        note_restore(member, &state)?;
+    }
     let mut note = TakeoverNote::new(last, files);
     note.locks_out = true;
     mode.write(Some(StoredMode::Undecided))?;
     pending.finish(&note)
+}
+
+/// Keys without an election come from `etcdutl snapshot restore`, which is a break in the history
+/// like any restore (docs/adr/0047).
+fn note_restore(member: &Path, state: &Path) -> anyhow::Result<()> {
+    let options = StorageOptions {
+        open_files_max: descriptors::tables_max(),
+        ..StorageOptions::at(state)
+    };
+    let revision = Replay::open(Some(&options))?.finish().revision();
+    if revision > 1 {
+        Marker::LeftBehind.write(member, "")?;
+        Marker::RolledBack.write(member, &format!("{revision}{}\n", layout::RESTORED))?;
+    }
+    Ok(())
 }
 
 /// Locks the database file. The lock conflicts with the one that a running etcd holds.

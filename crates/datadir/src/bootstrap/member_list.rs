@@ -109,17 +109,3 @@ pub async fn ask(members: &GrpcTransport, url: &str) -> Result<MembersResponse, 
     });
     channel.members(MembersRequest::default()).await
 }
-
-/// Whether more than half of the voters that `list` names are among those that have answered.
-pub fn has_quorum<'a>(
-    list: &MembersResponse,
-    answers: impl Iterator<Item = &'a MembersResponse> + Clone,
-) -> bool {
-    let voters = list.members.iter().filter(|it| !it.is_learner);
-    let voters = Vec::from_iter(voters.filter_map(|it| Some(it.node.as_ref()?.id)));
-    let has_answered = |id: &&u64| {
-        let mut answers = answers.clone();
-        answers.any(|it| (it.cluster_id, it.member_id) == (list.cluster_id, **id))
-    };
-    2 * voters.iter().filter(has_answered).count() > voters.len()
-}

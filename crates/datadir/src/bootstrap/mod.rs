@@ -25,6 +25,7 @@ mod pending_takeover;
 mod presence;
 mod restore;
 mod rivals;
+mod round;
 mod stopped;
 mod urls;
 
@@ -37,11 +38,11 @@ pub use first::{has_served, restart};
 pub use ids::added_member_id;
 pub use member_list::AskEtcd;
 pub use mixed::prepare_mixed;
-pub use others::{others_are_better, others_run};
+pub use others::others_run;
 pub use presence::PresenceCheck;
 pub use restore::restore;
-pub use rivals::RivalCheck;
 pub(crate) use rivals::rival_error;
+pub use rivals::{RivalCheck, leave_behind};
 pub use stopped::StoppedMember;
 
 use crate::{

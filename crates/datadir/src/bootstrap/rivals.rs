@@ -1,124 +1,192 @@
-//! Keeps a starting member from serving beside another cluster on the same hosts (docs/adr/0047).
+//! Keeps a member from serving beside the other side of a break in its history (docs/adr/0047).
 //!
-//! Clients list these hosts too, so they would see two histories. The process that starts later
-//! gives way. Each asks only once it answers, so of two that start together, at least one sees the
-//! other. A marker keeps it stopped, or it would serve while its rival restarts.
+//! Clients list the hosts of both, so they would see two histories. A new cluster of one gives way to
+//! a quorum on its old hosts. It asks only once it answers, so of two that start together, at least one
+//! sees the other. Old members that start later give way to the new cluster. A marker keeps the loser
+//! stopped, or it would serve while its rival restarts.
 
-use super::{DataDir, member_list};
-use anyhow::anyhow;
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use super::{DataDir, others::PATIENCE, round::Round};
+use anyhow::{anyhow, bail};
 use std::{
+    cmp::Reverse,
+    collections::BTreeSet,
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
-use sternpost_config::{Config, InitialPeer};
-use sternpost_proto::internal::MembersResponse;
-use sternpost_raft::{RaftNode, peer::GrpcTransport};
+use sternpost_config::Config;
+use sternpost_proto::internal::{MembersRequest, MembersResponse};
+use sternpost_raft::{
+    RaftNode,
+    peer::{Caller, GrpcTransport},
+};
 use sternpost_storage::layout::Marker;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
+
+/// The pause before a new cluster asks again.
+const ASK_INTERVAL: Duration = Duration::from_millis(200);
+/// For this long, hosts that boot together may still bring up a restored cluster. Later, a process at
+/// the address of a dead peer must not stop a majority.
+const BOOT_TIME: Duration = Duration::from_secs(600);
+
+/// Records that the member in `dir` begins a cluster alone, and the peer URLs of its former cluster.
+pub fn leave_behind<'a>(dir: &Path, urls: impl IntoIterator<Item = &'a String>) -> io::Result<()> {
+    let lines = String::from_iter(urls.into_iter().map(|url| format!("{url}\n")));
+    Marker::LeftBehind.write(dir, &lines)
+}
 
 /// The check of one start.
 pub struct RivalCheck {
     node: RaftNode,
     transport: GrpcTransport,
     dir: PathBuf,
-    /// How long a silent host delays the start.
-    patience: Duration,
-    /// If the member begins a cluster alone, the other hosts in its `--initial-cluster`.
-    left_behind: Vec<String>,
+    /// The time limit of a call.
+    limit: Duration,
+    /// The other hosts of the cluster whose place this member takes, if it has yet to look at them.
+    left_behind: Option<Vec<String>>,
+    /// The peers that have not yet answered as members of this cluster.
+    doubted: Vec<String>,
 }
 
 impl RivalCheck {
-    /// Call this before the member publishes its attributes. `is_recovered` says whether this start
-    /// has removed the other members.
+    /// Keeps the member from publishing itself until [`Self::run`] has succeeded.
     pub fn new(
         node: &RaftNode,
         config: &Config,
         dir: &DataDir,
         transport: &GrpcTransport,
-        is_recovered: bool,
-    ) -> Self {
-        let view = node.reads().view();
-        let is_own = |it: &InitialPeer| config.initial_advertise_peer_urls.contains(&it.url);
-        let begins_alone = (is_recovered || view.is_new_cluster())
-            && view.members().len() == 1
-            && config.initial_cluster.iter().any(is_own);
-        let others = config.initial_cluster.iter();
-        let others = others.filter(|it| begins_alone && !is_own(it) && it.name != config.name);
-        let patience = 2 * config.election_timeout;
-        Self {
+    ) -> io::Result<Self> {
+        node.endpoint().guard().may_have_rival.send_replace(true);
+        let limit = 2 * config.election_timeout;
+        let former = Marker::LeftBehind.read(&dir.member)?;
+        Ok(Self {
             node: node.clone(),
-            transport: transport.with_idle_timeout(patience),
+            transport: transport.with_idle_timeout(limit),
             dir: dir.member.clone(),
-            patience,
-            left_behind: others.map(|it| it.url.to_string()).collect(),
-        }
+            limit,
+            left_behind: former.map(|it| other_hosts(&it, config)),
+            doubted: Vec::new(),
+        })
     }
 
     /// Fails if the member must not serve. Call this once it listens for peers.
-    pub async fn run(self) -> anyhow::Result<()> {
-        let Some(cause) = self.find_sibling().await.or(self.find_successor().await) else {
-            return Ok(());
+    pub async fn run(&mut self) -> anyhow::Result<()> {
+        let peers = self.node.other_peer_urls().await;
+        if let Some(hosts) = &self.left_behind {
+            if peers.is_empty() {
+                self.look_at_old_hosts(hosts).await?;
+            }
+            Marker::LeftBehind.remove(&self.dir)?;
+        }
+        if !self.node.is_mixed() {
+            self.doubted = peers;
+            self.look_for_successor(true).await?;
+        }
+        let guard = self.node.endpoint().guard();
+        guard.may_have_rival.send_replace(false);
+        Ok(())
+    }
+
+    /// Goes on asking the peers that [`Self::run`] has not reached. Fails if the member must stop.
+    pub async fn follow(mut self) -> anyhow::Result<()> {
+        let end = Instant::now() + BOOT_TIME;
+        while !self.doubted.is_empty() && Instant::now() < end {
+            sleep(self.limit / 2).await;
+            let peers = self.node.other_peer_urls().await;
+            self.doubted.retain(|url| peers.contains(url));
+            self.look_for_successor(false).await?;
+        }
+        Ok(())
+    }
+
+    /// Of new clusters that start together, the one with the newest data stays.
+    async fn look_at_old_hosts(&self, hosts: &[String]) -> anyhow::Result<()> {
+        let (endpoint, end) = (self.node.endpoint(), Instant::now() + PATIENCE);
+        let own = endpoint
+            .members(&Caller::new(0, 0, 0), MembersRequest::default())
+            .await?;
+        let rank = |it: &MembersResponse| {
+            let timeline = it.undecided.filter(|_| it.members.len() == 1)?;
+            Some((
+                timeline.parent_revision,
+                timeline.parent_index,
+                Reverse(it.started_unix_nanos),
+            ))
         };
-        if let Err(error) = Marker::Rival.write(&self.dir, &cause) {
+        let gives_way = |it: &MembersResponse| rank(it).is_some() && rank(it) < rank(&own);
+        loop {
+            let mut round = Round::ask(&self.transport, hosts, self.limit, |_| false).await;
+            (round.answers).retain(|(_, it)| it.started_unix_nanos != own.started_unix_nanos);
+            if let Some(url) = round.find(|it| round.has_quorum(it) && !gives_way(it)) {
+                return Err(self.give_way(&format!(
+                    "this member was restored or forced as a cluster of its own, but another cluster runs at {url}, \
+                     on one of its cluster's hosts"
+                )));
+            }
+            let Some(url) = round.find(gives_way).or(round.listening().await) else {
+                return Ok(());
+            };
+            if Instant::now() > end {
+                bail!(
+                    "this member was restored or forced as a cluster of its own, and can't tell whether another \
+                     cluster serves at {url}: stop the process that listens there, or delete {}",
+                    Marker::LeftBehind.path(&self.dir).display()
+                );
+            }
+            sleep(ASK_INTERVAL).await;
+        }
+    }
+
+    /// A restored cluster on a peer's host is only a stray copy, if this member's cluster has had a
+    /// leader without it.
+    async fn look_for_successor(&mut self, is_first: bool) -> anyhow::Result<()> {
+        let (cluster_id, guard) = (
+            self.node.identity().cluster_id,
+            self.node.endpoint().guard(),
+        );
+        let is_own =
+            |it: &MembersResponse| it.cluster_id == cluster_id && !guard.is_replaced_by(it);
+        let has_led = |it: &MembersResponse| is_first && is_own(it) && it.leader != 0;
+        let round = Round::ask(&self.transport, &self.doubted, self.limit, has_led).await;
+        if round.find(has_led).is_some() {
+            self.doubted.clear();
+        } else if let Some(url) =
+            round.find(|it| it.undecided.is_none() && guard.is_replaced_by(it))
+        {
+            return Err(self.give_way(&format!(
+                "a restored cluster runs at {url}, in the place of one of this member's peers, and this member's \
+                 data is from before that restore"
+            )));
+        }
+        let proven = |url: &String| round.answers.iter().any(|it| it.0 == *url && is_own(&it.1));
+        self.doubted.retain(|url| !proven(url));
+        Ok(())
+    }
+
+    fn give_way(&self, cause: &str) -> anyhow::Error {
+        if let Err(error) = Marker::Rival.write(&self.dir, cause) {
             tracing::error!(%error, "the next start won't know of the other cluster");
         }
-        Err(rival_error(&cause, &self.dir))
+        rival_error(cause, &self.dir)
     }
+}
 
-    /// A cluster with a quorum on the hosts that a restore or a forced start has left behind.
-    async fn find_sibling(&self) -> Option<String> {
-        let answers = self.ask(self.left_behind.clone(), |_| false).await;
-        let all = answers.iter().map(|(_, answer)| answer);
-        let mut answers = answers.iter();
-        let (url, _) = answers.find(|(_, it)| member_list::has_quorum(it, all.clone()))?;
-        Some(format!(
-            "this member was restored or forced as a cluster of its own, but another cluster serves at {url}, \
-             which --initial-cluster lists too"
-        ))
-    }
-
-    /// A restored cluster on the host of one of this member's peers. That is only a stray copy if
-    /// this member's cluster has a leader.
-    async fn find_successor(&self) -> Option<String> {
-        if self.node.is_mixed() {
-            return None;
-        }
-        let (own, urls) = (self.node.identity(), self.node.other_peer_urls().await);
-        let guard = self.node.endpoint().guard();
-        let has_leader = |it: &MembersResponse| {
-            it.cluster_id == own.cluster_id && it.leader != 0 && !guard.is_replaced_by(it)
-        };
-        let answers = self.ask(urls, has_leader).await;
-        if answers.iter().any(|(_, it)| has_leader(it)) {
-            return None;
-        }
-        let (url, _) = answers.iter().find(|(_, it)| guard.is_replaced_by(it))?;
-        Some(format!(
-            "a restored cluster has run at {url}, in the place of one of this member's peers, and this member's \
-             data is from before that restore"
-        ))
-    }
-
-    /// The answers that arrive in time, up to the first one that is enough.
-    async fn ask(
-        &self,
-        urls: Vec<String>,
-        is_enough: impl Fn(&MembersResponse) -> bool,
-    ) -> Vec<(String, MembersResponse)> {
-        let ask = async |url: String| {
-            let answer = timeout(self.patience, member_list::ask(&self.transport, &url)).await;
-            Some((url, answer.ok()?.ok()?))
-        };
-        let mut calls = FuturesUnordered::from_iter(urls.into_iter().map(ask));
-        let mut answers: Vec<(String, MembersResponse)> = Vec::new();
-        while !answers.last().is_some_and(|(_, it)| is_enough(it))
-            && let Some(answer) = calls.next().await
-        {
-            answers.extend(answer);
-        }
-        answers
-    }
+/// The other URLs of the `former` members and of `--initial-cluster`. A list without this member's URL
+/// doesn't count: the member is a copy elsewhere, which the clients of those hosts don't reach.
+fn other_hosts(former: &str, config: &Config) -> Vec<String> {
+    let own = Vec::from_iter(
+        config
+            .initial_advertise_peer_urls
+            .iter()
+            .map(ToString::to_string),
+    );
+    let initial = Vec::from_iter(config.initial_cluster.iter().map(|it| it.url.to_string()));
+    let lists = [Vec::from_iter(former.lines().map(str::to_owned)), initial];
+    let lists = lists
+        .into_iter()
+        .filter(|it| it.iter().any(|url| own.contains(url)));
+    let others = BTreeSet::from_iter(lists.flatten().filter(|url| !own.contains(url)));
+    others.into_iter().collect()
 }
 
 /// The cause, and the operator's choice. `dir` is the member's directory.

@@ -416,6 +416,8 @@ impl Endpoint {
             member_id,
             started_unix_nanos: self.parts.guard.started_unix_nanos,
             takes_part: self.parts.guard.permit.is_granted(),
+            undecided: (*self.parts.guard.may_have_rival.borrow())
+                .then(|| view.lineage().first().copied().unwrap_or_default()),
         })
     }
 
