@@ -5,62 +5,84 @@
 //! permission also begins before the end. So the answer depends on the shape of the tree.
 
 use crate::{etcd_rules::EtcdRules, span::KeySpan};
-use std::borrow::Cow;
+use std::sync::Arc;
 
-type Tree<'a> = Option<Box<Node<'a>>>;
+/// The memory of a node, without its keys.
+const NODE_BYTES: usize = 128;
 
-struct Node<'a> {
-    from: &'a [u8],
-    until: End<'a>,
+/// A user's permissions for one kind of access.
+pub(super) struct EtcdTree {
+    root: Tree,
+    /// The rules that have shaped it.
+    pub(super) rules: EtcdRules,
+    /// Its memory.
+    pub(super) bytes: usize,
+}
+
+type Tree = Option<Box<Node>>;
+
+struct Node {
+    from: Arc<[u8]>,
+    until: End,
+    /// The greatest end in this subtree, once the tree is complete.
+    reach: End,
     is_red: bool,
     /// The left child, then the right one.
-    children: [Tree<'a>; 2],
+    children: [Tree; 2],
 }
 
 /// The exclusive end of a permission.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum End<'a> {
-    Key(Cow<'a, [u8]>),
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    Key(Arc<[u8]>),
     Open,
 }
 
-/// Whether etcd permits the empty range from `start` to `end`. `spans` are the user's permissions in
-/// the order of the roles, and of each role's list.
-pub(super) fn permits<'a>(
-    spans: impl Iterator<Item = KeySpan<'a>>,
-    (start, end): (&[u8], &[u8]),
-    rules: EtcdRules,
-) -> bool {
-    let tree = spans.fold(None, |tree, span| {
-        let mut root = insert(tree, Node::new(span), rules);
-        root.is_red = false;
-        Some(root)
-    });
-    finds(&tree, start, end)
+impl EtcdTree {
+    /// `spans` are the user's permissions in the order of the roles, and of each role's list.
+    pub(super) fn new<'a>(spans: impl Iterator<Item = KeySpan<'a>>, rules: EtcdRules) -> Self {
+        let mut bytes = 0;
+        let mut root = spans.fold(None, |tree, span| {
+            let node = Node::new(span);
+            bytes += node.bytes();
+            let mut root = insert(tree, node, rules);
+            root.is_red = false;
+            Some(root)
+        });
+        root.iter_mut().for_each(|it| it.set_reach());
+        Self { root, rules, bytes }
+    }
+
+    /// Whether etcd permits the empty range from `start` to `end`.
+    pub(super) fn permits(&self, start: &[u8], end: &[u8]) -> bool {
+        finds(&self.root, start, end)
+    }
 }
 
-fn finds(tree: &Tree<'_>, start: &[u8], end: &[u8]) -> bool {
-    let Some(node) = tree else { return false };
-    if start < node.from {
+fn finds(tree: &Tree, start: &[u8], end: &[u8]) -> bool {
+    let Some(node) = tree.as_ref().filter(|it| it.reach.is_after(start)) else {
+        return false;
+    };
+    if start < &node.from[..] {
         return finds(&node.children[0], start, end);
     }
-    End::Key(start.into()) < node.until
-        || node.from < end && node.children.iter().any(|child| finds(child, start, end))
+    node.until.is_after(start)
+        || &node.from[..] < end && node.children.iter().any(|child| finds(child, start, end))
 }
 
-fn insert<'a>(tree: Tree<'a>, new: Box<Node<'a>>, rules: EtcdRules) -> Box<Node<'a>> {
+fn insert(tree: Tree, new: Box<Node>, rules: EtcdRules) -> Box<Node> {
     let Some(mut node) = tree else { return new };
     let side = usize::from(match rules {
         EtcdRules::V3_5 | EtcdRules::V3_6 => new.from >= node.from,
-        EtcdRules::V3_7 => (new.from, &new.until) >= (node.from, &node.until),
+        EtcdRules::V3_7 => (&new.from, &new.until) >= (&node.from, &node.until),
     });
     let child = insert(node.children[side].take(), new, rules);
     rebalance(node, side, child)
 }
 
 /// Puts `child` back at this `side` of `node`, so that no red node below has a red child.
-fn rebalance<'a>(mut node: Box<Node<'a>>, side: usize, mut child: Box<Node<'a>>) -> Box<Node<'a>> {
-    let (other, is_red) = (1 - side, |node: &Node<'_>| node.is_red);
+fn rebalance(mut node: Box<Node>, side: usize, mut child: Box<Node>) -> Box<Node> {
+    let (other, is_red) = (1 - side, |node: &Node| node.is_red);
     if !child.is_red || !child.children.iter().flatten().any(|it| is_red(it)) {
         node.children[side] = Some(child);
         return node;
@@ -79,14 +101,14 @@ fn rebalance<'a>(mut node: Box<Node<'a>>, side: usize, mut child: Box<Node<'a>>)
 }
 
 /// Makes `child`, which was taken from this `side` of `node`, the parent of `node`.
-fn rotate<'a>(mut node: Box<Node<'a>>, side: usize, mut child: Box<Node<'a>>) -> Box<Node<'a>> {
+fn rotate(mut node: Box<Node>, side: usize, mut child: Box<Node>) -> Box<Node> {
     node.children[side] = child.children[1 - side].take();
     child.children[1 - side] = Some(node);
     child
 }
 
-impl<'a> Node<'a> {
-    fn new(span: KeySpan<'a>) -> Box<Self> {
+impl Node {
+    fn new(span: KeySpan<'_>) -> Box<Self> {
         let (from, until) = match span {
             KeySpan::One(key) => (key, End::Key([key, &[0]].concat().into())),
             KeySpan::Range { from, until } => {
@@ -94,11 +116,37 @@ impl<'a> Node<'a> {
             }
         };
         Box::new(Self {
-            from,
+            from: from.into(),
+            reach: until.clone(),
             until,
             is_red: true,
             children: [None, None],
         })
+    }
+
+    fn bytes(&self) -> usize {
+        match &self.until {
+            End::Key(until) => NODE_BYTES + self.from.len() + until.len(),
+            End::Open => NODE_BYTES + self.from.len(),
+        }
+    }
+
+    fn set_reach(&mut self) {
+        for child in self.children.iter_mut().flatten() {
+            child.set_reach();
+            if child.reach > self.reach {
+                self.reach = child.reach.clone();
+            }
+        }
+    }
+}
+
+impl End {
+    fn is_after(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Key(end) => key < &end[..],
+            Self::Open => true,
+        }
     }
 }
 
@@ -127,9 +175,9 @@ mod tests {
                         (at, more) => KeySpan::new(&KEYS[at..=at], &KEYS[at + more..=at + more]),
                     })
                     .collect();
+                let tree = EtcdTree::new(spans.into_iter(), rules);
                 for (start, end) in (0..10).flat_map(|at| (0..=at).map(move |end| (at, end))) {
-                    let range = (&KEYS[start..=start], &KEYS[end..=end]);
-                    let is_permitted = permits(spans.iter().copied(), range, rules);
+                    let is_permitted = tree.permits(&KEYS[start..=start], &KEYS[end..=end]);
                     sum = sum.wrapping_mul(31).wrapping_add(is_permitted.into());
                 }
             }

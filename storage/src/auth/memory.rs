@@ -19,6 +19,11 @@ impl AuthStore {
         self.memory_bytes as u64
     }
 
+    /// The memory that the permission checks have cached. It differs between members.
+    pub fn cache_bytes(&self) -> u64 {
+        self.merged.bytes() as u64
+    }
+
     /// The most by which a change raises [`Self::memory_bytes`].
     pub fn growth(&self, change: &Change) -> u64 {
         let bytes = match change {

@@ -2,8 +2,12 @@
 //!
 //! Users share their roles, so the ranges of all users can be far larger than the roles. They are
 //! therefore merged on first use, and only while they fit a limit. Results don't depend on the cache.
+//!
+//! Checks of empty ranges need [etcd's tree](super::etcd_tree) instead, and can't do without it. So a
+//! new tree is always kept, and displaces the others if they don't fit beside it.
 
-use super::ranges::KeyRanges;
+use super::{etcd_tree::EtcdTree, ranges::KeyRanges};
+use crate::{etcd_rules::EtcdRules, span::KeySpan};
 use std::{
     collections::BTreeMap,
     sync::{Arc, PoisonError, RwLock},
@@ -12,7 +16,7 @@ use sternpost_proto::authpb::permission::Type;
 
 /// Searching up to this many roles one by one costs no more than using the cache.
 pub(super) const SEPARATE_ROLES_MAX: usize = 2;
-/// The limit on the memory of the cache.
+/// The limit on the memory of the ranges, and on that of the trees.
 const BYTES_MAX: usize = 4 << 20;
 /// An entry, without its ranges and the user's name.
 const ENTRY_BYTES: usize = 160;
@@ -26,6 +30,9 @@ struct Entries {
     /// By user, for reading and for writing.
     ranges: [BTreeMap<Box<str>, Arc<KeyRanges>>; 2],
     bytes: usize,
+    /// Like `ranges`.
+    trees: [BTreeMap<Box<str>, Arc<EtcdTree>>; 2],
+    tree_bytes: usize,
 }
 
 impl MergedRoles {
@@ -59,12 +66,43 @@ impl MergedRoles {
         }
         Some(merged)
     }
+
+    /// The tree of `spans`, which are the user's permissions for this kind of access.
+    pub(super) fn tree<'a>(
+        &self,
+        user: &str,
+        kind: Type,
+        spans: impl Iterator<Item = KeySpan<'a>>,
+        rules: EtcdRules,
+    ) -> Arc<EtcdTree> {
+        let side = usize::from(kind == Type::Write);
+        let entries = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = entries.trees[side].get(user).filter(|it| it.rules == rules) {
+            return known.clone();
+        }
+        drop(entries);
+        let tree = Arc::new(EtcdTree::new(spans, rules));
+        let bytes = |tree: &EtcdTree| ENTRY_BYTES + user.len() + tree.bytes;
+        let mut entries = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if entries.tree_bytes + bytes(&tree) > BYTES_MAX {
+            (entries.trees, entries.tree_bytes) = Default::default();
+        }
+        let old = entries.trees[side].insert(user.into(), tree.clone());
+        entries.tree_bytes += bytes(&tree);
+        entries.tree_bytes -= old.map_or(0, |it| bytes(&it));
+        tree
+    }
+
+    /// The memory of the cache.
+    pub(super) fn bytes(&self) -> usize {
+        let entries = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        entries.bytes + entries.tree_bytes
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::span::KeySpan;
     use std::cell::Cell;
 
     fn roles(count: u32) -> Vec<KeyRanges> {
@@ -91,5 +129,21 @@ mod tests {
         let fitting = BYTES_MAX / roles.iter().map(KeyRanges::bytes).sum::<usize>();
         assert_eq!((0..20).filter(|user| is_merged(*user)).count(), fitting);
         assert!(is_merged(0) && !is_merged(19));
+    }
+
+    #[test]
+    fn a_tree_of_any_size_is_built_once_for_each_set_of_rules() {
+        let keys = Vec::from_iter((0..40_000_u32).map(u32::to_be_bytes));
+        let (cache, visits) = (MergedRoles::default(), Cell::new(0));
+        let is_built = |user, rules| {
+            let spans = keys.iter().map(|key| KeySpan::One(key));
+            let spans = spans.inspect(|_| visits.set(visits.get() + 1));
+            let tree = cache.tree(user, Type::Read, spans, rules);
+            assert!(tree.permits(&keys[7], &keys[7]));
+            assert!((BYTES_MAX..tree.bytes + 1000).contains(&cache.bytes()));
+            visits.take() > 0
+        };
+        assert!(is_built("ann", EtcdRules::V3_6) && !is_built("ann", EtcdRules::V3_6));
+        assert!(is_built("ann", EtcdRules::V3_7) && is_built("bob", EtcdRules::V3_7));
     }
 }

@@ -1,6 +1,6 @@
 //! Permission checks: etcd's rules for each type of request, used by the apply code and by readers.
 
-use super::{AuthStore, ROOT, etcd_tree, merged::SEPARATE_ROLES_MAX, ranges::cover, role};
+use super::{AuthStore, ROOT, merged::SEPARATE_ROLES_MAX, ranges::cover, role};
 use crate::{
     backend::Read,
     cluster::ClusterState,
@@ -192,8 +192,8 @@ impl<'a> Rights<'a> {
                 .iter()
                 .filter_map(|it| self.auth.roles.get(&**it));
             let spans = roles.flat_map(|it| role::spans(&it.record, kind));
-            let is_permitted = etcd_tree::permits(spans, (key, range_end), rules);
-            return is_permitted
+            let tree = self.auth.merged.tree(self.caller.user, kind, spans, rules);
+            return (tree.permits(key, range_end))
                 .then_some(())
                 .ok_or(Rejection::PermissionDenied);
         }
