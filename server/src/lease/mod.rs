@@ -51,7 +51,7 @@ const EXPIRIES_PER_TICK: usize = 1000;
 const REVOKES_MAX: usize = 64;
 /// The pause before a failed revocation is repeated, as in etcd.
 const REVOKE_RETRY_US: u64 = 3_000_000;
-/// How many renewals may wait in all streams together, beyond a few in each. Each needs about 2 KB.
+/// How many renewals may wait in all streams together, beyond a few in each.
 const RENEWALS_AHEAD_MAX: usize = 1024;
 
 /// The leases of a member. The countdown only runs while this member leads.

@@ -9,6 +9,7 @@ use crate::{
     actor::{Actor, Principal},
     cluster::CurrentLeader,
     error::ApiError,
+    memory::Use,
     read::ReadClass,
 };
 use bytes::Bytes;
@@ -22,6 +23,9 @@ const RENEWAL_CHECK_BUDGET: ReadBudget = ReadBudget {
     rows: 64,
     bytes: 64 << 10,
 };
+
+/// Approximate memory of a renewal that waits, for example for the leader.
+pub(super) const RENEWAL_BYTES: usize = 2 << 10;
 
 /// Whether the user may renew a lease. Renewal needs write permission for all attached keys.
 fn may_renew(rights: &Rights<'_>, id: i64) -> Result<(), ReadError> {
@@ -38,6 +42,7 @@ impl Leases {
             return Ok(ttl_secs);
         }
         drop(view);
+        let _memory = actor.account().charge(Use::Request, RENEWAL_BYTES);
         let principal = actor.principal();
         Box::pin(async {
             self.check_renewal(principal, id).await?;

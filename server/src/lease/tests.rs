@@ -3,8 +3,9 @@
 
 use super::*;
 use crate::{
-    actor::Actor,
+    actor::{Actor, Client, Connection},
     api::tests::{TestServer, config},
+    memory::Use,
 };
 use sternpost_config::Config;
 use sternpost_proto::internal::LeaseGrant;
@@ -73,6 +74,29 @@ async fn a_checkpoint_of_an_earlier_term_changes_no_lease() {
     // shorten the renewed lease.
     assert_eq!(leases.renew(&Actor::System, ID).await, Ok(TTL_SECS));
     assert_eq!(remaining_secs(leases), Some(0));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_renewal_is_charged_to_its_connection_while_it_waits() {
+    let (server, term) = server().await;
+    let (leases, account) = (&server.services.leases, server.member.memory.account());
+    let actor = Actor::Client(Client {
+        credentials: None,
+        connection: Connection {
+            account: account.clone(),
+            ..Connection::default()
+        },
+        by_gateway: false,
+        audit: None,
+        meter: None,
+    });
+    checkpoint(leases.clone(), vec![(ID, 5)], term).await;
+    let mut renewal = Box::pin(leases.renew(&actor, ID));
+    assert!(futures_util::poll!(&mut renewal).is_pending());
+    assert_eq!(account.bytes(Use::Request), renew::RENEWAL_BYTES);
+    assert_eq!(renewal.await, Ok(TTL_SECS));
+    assert_eq!(account.bytes(Use::Request), 0);
     server.stop().await;
 }
 
