@@ -140,6 +140,11 @@ impl<R> WatchStream<R> {
             None => return,
         }
         let (watches, bytes) = self.hub.with(|it| (it.watches(key), it.request_bytes(key)));
+        self.record_watches(watches, bytes);
+    }
+
+    /// Reports the number of watches, and charges their memory.
+    fn record_watches(&mut self, watches: usize, bytes: usize) {
         self.charge.set(bytes);
         if let Actor::Client(client) = &self.actor
             && let Some(meter) = &client.meter
@@ -153,7 +158,7 @@ impl<R> WatchStream<R> {
     fn take_responses(&mut self, cx: &Context<'_>) -> Result<Vec<Response>, End> {
         self.unsent.set(0);
         let (key, burst) = (self.key, &mut self.burst);
-        let (responses, bytes) = self.hub.with(|delivery| {
+        let (responses, bytes, (watches, watch_bytes)) = self.hub.with(|delivery| {
             let (mut responses, mut bytes) = (Vec::new(), 0);
             let bytes_max = BATCH_BYTES_MAX.min(delivery.response_bytes_max(key));
             while (bytes < bytes_max || delivery.is_between_fragments(key))
@@ -163,8 +168,13 @@ impl<R> WatchStream<R> {
                 burst.add(&response, events);
                 responses.push(response);
             }
-            Ok((responses, bytes))
+            let watches = (delivery.watches(key), delivery.request_bytes(key));
+            Ok((responses, bytes, watches))
         })?;
+        // The server may have cancelled watches, and sent responses take no more memory.
+        if watch_bytes != self.charge.bytes() {
+            self.record_watches(watches, watch_bytes);
+        }
         self.unsent.set(bytes);
         Ok(responses)
     }
