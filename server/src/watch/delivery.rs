@@ -75,7 +75,8 @@ pub struct Counts {
 /// All streams of a hub, with their watchers.
 pub struct Delivery {
     registry: Registry,
-    sessions: Slab<WatchSession>,
+    /// Boxed, because a slab never shrinks.
+    sessions: Slab<Box<WatchSession>>,
     /// The last revision whose events were matched against the watchers.
     matched: i64,
     limits: Limits,
@@ -128,7 +129,7 @@ impl Delivery {
     pub fn open(&mut self, require_leader: bool, connection: ConnectionMemory) -> SessionKey {
         SessionKey::try_from(
             self.sessions
-                .insert(WatchSession::new(require_leader, connection)),
+                .insert(Box::new(WatchSession::new(require_leader, connection))),
         )
         .expect("fewer streams than u32::MAX")
     }

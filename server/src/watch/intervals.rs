@@ -27,9 +27,17 @@ impl End {
     }
 }
 
+/// Whether a table should give up its unused slots. A quarter is used at most, so the cost of that
+/// is spread over many removals.
+pub fn is_sparse(used: usize, slots: usize) -> bool {
+    const SLOTS_KEPT: usize = 16;
+    slots > SLOTS_KEPT.max(4 * used)
+}
+
 /// The null node index.
 const NIL: u32 = u32::MAX;
 
+#[derive(Clone)]
 struct Node {
     start: Bytes,
     end: End,
@@ -112,7 +120,29 @@ impl Intervals {
         let node = &mut self.nodes[slot as usize];
         node.start = Bytes::new();
         node.end = End::Open;
-        Some(node.value)
+        let value = node.value;
+        if is_sparse(self.nodes.len() - self.free.len(), self.nodes.len()) {
+            let old = std::mem::take(&mut self.nodes);
+            self.free = Vec::new();
+            self.root = self.copy_from(&old, self.root);
+        }
+        Some(value)
+    }
+
+    /// Appends a copy of a subtree of `old`, and returns its root.
+    fn copy_from(&mut self, old: &[Node], at: u32) -> u32 {
+        let Some(node) = old.get(at as usize) else {
+            return NIL;
+        };
+        let [left, right] = [node.left, node.right].map(|it| self.copy_from(old, it));
+        let new = self.nodes.len() as u32;
+        self.nodes.push(Node {
+            left,
+            right,
+            ..node.clone()
+        });
+        self.refresh(new);
+        new
     }
 
     /// Calls `hit` with the number of each range that contains `key`.
@@ -354,5 +384,28 @@ mod tests {
             tree.insert(start, end, number);
         }
         assert!(depth(&tree, tree.root) < 64);
+    }
+
+    #[test]
+    fn removed_ranges_free_their_nodes() {
+        let range = |number: u32| {
+            let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+            (key(number), End::Before(key(number + 2)))
+        };
+        let mut tree = Intervals::default();
+        for number in 0..10_000 {
+            let (start, end) = range(number);
+            tree.insert(start, end, number);
+        }
+        for number in (0..10_000).filter(|it| it % 100 != 99) {
+            let (start, end) = range(number);
+            assert_eq!(tree.remove(&start, &end), Some(number));
+        }
+        assert!(tree.nodes.capacity() < 1000);
+        for key in 1..=10_000_u32 {
+            let mut found = None;
+            tree.for_each_containing(&key.to_be_bytes(), &mut |it| found = Some(it));
+            assert_eq!(found, [key - 1, key].into_iter().find(|it| it % 100 == 99));
+        }
     }
 }

@@ -13,9 +13,12 @@
 //! Invariant: for a watcher that is not synced, `next_revision` is the first revision that is not
 //! in its queue yet. For a synced watcher, `next_revision` is only a lower bound: events of older
 //! revisions must not be sent.
+//!
+//! The pool takes a watch's memory back when the watch ends, so that memory must then be free. Slabs
+//! never shrink, and therefore hold boxes. The other tables shrink when they are mostly empty.
 
 use super::{
-    intervals::{End, Intervals},
+    intervals::{End, Intervals, is_sparse},
     large::{Demand, Subs},
     permission::Permission,
 };
@@ -190,7 +193,7 @@ type Place = (i64, i64, WatcherKey);
 /// All watchers of one hub.
 #[derive(Default)]
 pub struct Registry {
-    watchers: Slab<Watcher>,
+    watchers: Slab<Box<Watcher>>,
     synced: Index,
     /// The watchers that are catching up, sorted by the next revision that they need.
     by_revision: BTreeSet<(i64, WatcherKey)>,
@@ -212,13 +215,13 @@ impl Registry {
     /// Adds a watch. Unless `synced` is set, the watch first catches up from its `next_revision`.
     pub fn insert(&mut self, watch: Watch, synced: bool) -> WatcherKey {
         self.tickets += 1;
-        let slot = self.watchers.insert(Watcher {
+        let slot = self.watchers.insert(Box::new(Watcher {
             watch,
             quiet: true,
             state: WatcherState::Stalled,
             ticket: self.tickets,
             location: None,
-        });
+        }));
         let key = WatcherKey::try_from(slot).expect("fewer watchers than u32::MAX");
         if synced {
             self.set_synced(key);
@@ -486,7 +489,7 @@ impl Registry {
 struct Index {
     exact: HashMap<Bytes, GroupKey>,
     ranges: Intervals,
-    groups: Slab<Group>,
+    groups: Slab<Box<Group>>,
 }
 
 struct Group {
@@ -521,6 +524,11 @@ impl Index {
                 Selector::Key(key) => self.exact.remove(key),
                 Selector::Range(start, end) => self.ranges.remove(start, end),
             };
+            if is_sparse(self.exact.len(), self.exact.capacity()) {
+                self.exact.shrink_to_fit();
+            }
+        } else if is_sparse(group.members.len(), group.members.capacity()) {
+            group.members.shrink_to_fit();
         }
         moved
     }
@@ -533,12 +541,13 @@ impl Index {
     }
 
     fn add(&mut self, selector: &Selector) -> GroupKey {
-        let slot = self.groups.insert(Group {
+        let slot = self.groups.insert(Box::new(Group {
             selector: selector.clone(),
-            members: Vec::new(),
+            // Most groups have one member.
+            members: Vec::with_capacity(1),
             with_previous: 0,
             hits: Vec::new(),
-        });
+        }));
         let group = GroupKey::try_from(slot).expect("fewer groups than u32::MAX");
         match selector.clone() {
             Selector::Key(key) => drop(self.exact.insert(key, group)),
