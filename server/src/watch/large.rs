@@ -7,7 +7,8 @@
 //! Like a turn, the part serves every watcher whose events it has completely.
 //!
 //! If a watcher's events exceed a part, they are encoded straight into one buffer. A member builds one
-//! such response at a time, in memory from its pool, and all hubs share the result.
+//! such response at a time, in memory from its pool, and all hubs share the result. The buffer grows
+//! only while most of the pool is unused. Otherwise the pass just measures, and a second one encodes.
 //!
 //! The line never waits for that memory, which only a client may be able to release. The response
 //! becomes a [`Demand`], for which the hub waits separately.
@@ -115,35 +116,31 @@ impl LargeRevision {
         Ok(found)
     }
 
-    /// The size of an audience's events. Stops counting above `bytes_max`.
-    fn measure(
+    /// Measures a share, and encodes it as messages below `message_bytes`. Only the first `reserved`
+    /// bytes are certain to have memory. Stops above the size of the largest response.
+    pub fn encode(
         &self,
-        audience: &Audience,
-        subs: Subs,
-        bytes_max: usize,
-    ) -> Result<usize, ReadError> {
-        let mut bytes = 0;
-        self.each_encoded(audience, subs, |event| {
-            bytes += event.len();
-            match bytes > bytes_max {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
-        })?;
-        Ok(bytes)
-    }
-
-    /// Encodes an audience's events, which have the size `bytes`, as messages below `message_bytes`.
-    fn encode(
-        &self,
-        audience: &Audience,
-        subs: Subs,
-        bytes: usize,
+        share: &Share,
         message_bytes: usize,
-    ) -> Result<Encoded, ReadError> {
-        let (mut buffer, mut messages) = (Vec::with_capacity(bytes), Vec::<Message>::new());
-        self.each_encoded(audience, subs, |event| {
-            buffer.extend_from_slice(event);
+        reserved: usize,
+        memory: &QueueMemory,
+    ) -> Result<Pass, ReadError> {
+        let (mut bytes, bytes_max, mut spare) = (0, memory.response_max(), None);
+        let (mut buffer, mut messages) =
+            (Some(Vec::with_capacity(reserved)), Vec::<Message>::new());
+        self.each_encoded(&share.audience, share.subs.clone(), |event| {
+            bytes += event.len();
+            if let Some(full) = buffer.as_mut().filter(|it| it.capacity() < bytes) {
+                let larger = memory.spare(2 * bytes);
+                match larger {
+                    Some(_) => full.reserve_exact(2 * bytes - full.len()),
+                    None => buffer = None,
+                }
+                spare = larger;
+            }
+            if let Some(buffer) = &mut buffer {
+                buffer.extend_from_slice(event);
+            }
             match messages.last_mut() {
                 Some(last) if FIELDS_BYTES + last.bytes + event.len() < message_bytes => {
                     last.bytes += event.len();
@@ -154,10 +151,20 @@ impl LargeRevision {
                     events: 1,
                 }),
             }
-            ControlFlow::Continue(())
+            match bytes > bytes_max {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
         })?;
-        let bytes = buffer.into();
-        Ok(Encoded { bytes, messages })
+        let encoded = buffer.map(|buffer| Encoded {
+            bytes: buffer.into_boxed_slice().into(),
+            messages,
+        });
+        Ok(Pass {
+            bytes,
+            encoded,
+            _spare: spare,
+        })
     }
 
     fn each_encoded(
@@ -207,8 +214,17 @@ impl LargeRevision {
     }
 }
 
+/// The result of [`LargeRevision::encode`].
+pub struct Pass {
+    /// The size of the events.
+    pub bytes: usize,
+    /// `None` if they have outgrown the memory.
+    pub encoded: Option<Encoded>,
+    _spare: Option<ResponseMemory>,
+}
+
 /// The events of one audience.
-struct Encoded {
+pub struct Encoded {
     bytes: Bytes,
     /// Several if the response has fragments.
     messages: Vec<Message>,
@@ -289,35 +305,36 @@ impl LargeResponses {
         share: &Share,
         mut memory: ResponseMemory,
     ) -> Result<Outcome, ReadError> {
-        let Share { audience, subs, .. } = share.clone();
         let mut built = self.built.lock().await;
         built.retain(|_, encoded| encoded.strong_count() > 0);
-        let (revision, key) = (large.revision, (large.revision, audience.clone()));
+        let (revision, key) = (large.revision, (large.revision, share.audience.clone()));
         if let Some(encoded) = built.get(&key).and_then(Weak::upgrade) {
             return Ok(Outcome::Ready(self.payload(revision, &encoded)));
         }
-        let bytes_max = self.memory.response_max();
-        let (source, wanted, part) = (large.clone(), audience.clone(), subs.clone());
-        let measure = move || source.measure(&wanted, part, bytes_max);
-        let bytes = reader.run(measure).await?;
-        if bytes > bytes_max {
-            AdmissionEvent::ResponseRefused.count();
-            return Ok(Outcome::TooLarge);
-        }
-        if !memory.try_grow(bytes) {
-            let share = share.clone();
-            return Ok(Outcome::Postponed(Arc::new(Demand { share, bytes })));
-        }
-        let source = large.clone();
-        let message_bytes = match audience.1.fragment {
+        let message_bytes = match share.audience.1.fragment {
             true => self.fragment_bytes,
             false => usize::MAX,
         };
-        let encode = move || source.encode(&audience, subs, bytes, message_bytes);
-        let mut encoded = reader.run(encode).await?;
+        let mut encoded = loop {
+            let (source, wanted, pool) = (large.clone(), share.clone(), self.memory.clone());
+            let reserved = memory.bytes();
+            let encode = move || source.encode(&wanted, message_bytes, reserved, &pool);
+            let pass = reader.run(encode).await?;
+            if pass.bytes > self.memory.response_max() {
+                AdmissionEvent::ResponseRefused.count();
+                return Ok(Outcome::TooLarge);
+            }
+            if !memory.try_grow(pass.bytes) {
+                let (share, bytes) = (share.clone(), pass.bytes);
+                return Ok(Outcome::Postponed(Arc::new(Demand { share, bytes })));
+            }
+            if let Some(encoded) = pass.encoded {
+                break encoded;
+            }
+        };
         memory.attach(std::slice::from_mut(&mut encoded.bytes));
         let encoded = Arc::new(encoded);
-        if bytes >= SHARED_BYTES_MIN {
+        if encoded.bytes.len() >= SHARED_BYTES_MIN {
             built.insert(key, Arc::downgrade(&encoded));
         }
         Ok(Outcome::Ready(self.payload(revision, &encoded)))

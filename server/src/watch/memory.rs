@@ -77,6 +77,11 @@ impl QueueMemory {
         self.account.response(0)
     }
 
+    /// See [`ConnectionMemory::spare`].
+    pub fn spare(&self, bytes: usize) -> Option<ResponseMemory> {
+        self.account.spare(bytes)
+    }
+
     /// Waits until the pool has room for a large response.
     pub async fn reserve(&self, bytes: usize) -> Result<ResponseMemory, ApiError> {
         let delay = AdmissionEvent::MemoryAwaited;

@@ -196,6 +196,26 @@ async fn hubs_share_a_response_while_it_is_in_memory() {
     assert_eq!(buffers[0].as_ptr(), buffers[1].as_ptr());
 }
 
+#[test]
+fn a_response_needs_a_second_pass_only_if_memory_is_tight() {
+    let (mut world, stream) = world(1 << 30, 30_000, 0);
+    watch(&mut world, stream, ("k", "l"), Form::default());
+    delete_all(&mut world);
+    world.lag();
+    locate(&mut world);
+    let share = world.delivery.next_share().unwrap();
+    let pass = |world: &World, reserved| {
+        let large = large(world, share.revision);
+        let pass = large.encode(&share, usize::MAX, reserved, &world.memory);
+        pass.map(|it| (it.bytes, it.encoded.is_some())).unwrap()
+    };
+    let (bytes, is_encoded) = pass(&world, 0);
+    assert!(is_encoded);
+    world.other_requests.set((256 << 20) - 100_000);
+    assert_eq!(pass(&world, 0), (bytes, false));
+    assert_eq!(pass(&world, bytes), (bytes, true));
+}
+
 #[tokio::test]
 async fn only_a_watch_whose_response_can_never_fit_is_cancelled() {
     let (mut world, stream) = world(400_000, 30_000, 0);
