@@ -368,6 +368,9 @@ impl Hub {
         if self.skip_quiet(reader, &view, from).await? {
             return Ok(());
         }
+        if view.begins_with_large_deletion(from) {
+            self.serve_outside(reader, &view, from).await?;
+        }
         let read = move || HistoryTurn::read(view, from, TURN_LIMITS);
         let turn = self.read_turn(reader, read).await?;
         if !turn.is_too_large {
@@ -381,6 +384,26 @@ impl Hub {
             let large = large_revision(view.clone(), from);
             let locations = reader.run(move || large.locate(selectors)).await?;
             self.after_reading(&view, |delivery| delivery.locate(from, &locations));
+        }
+        Ok(())
+    }
+
+    /// Gives the watchers that a large deletion can't concern a turn after it, before it is read.
+    async fn serve_outside(
+        &self,
+        reader: &mut ReadThread,
+        view: &Arc<ReadView>,
+        revision: i64,
+    ) -> Result<(), ReadError> {
+        let source = view.clone();
+        let Some(keys) = reader.run(move || source.deleted_keys(revision)).await? else {
+            return Ok(());
+        };
+        if self.after_reading(view, |delivery| delivery.pass_outside(revision, &keys)) {
+            let source = view.clone();
+            let read = move || HistoryTurn::read(source, revision + 1, TURN_LIMITS);
+            let turn = self.read_turn(reader, read).await?;
+            self.after_reading(view, |delivery| delivery.catch_up(&turn));
         }
         Ok(())
     }
@@ -427,13 +450,13 @@ impl Hub {
     }
 
     /// Permissions may have changed, and revisions may have been compacted, during reads of `view`.
-    fn after_reading(&self, view: &ReadView, deliver: impl FnOnce(&mut Delivery)) {
+    fn after_reading<T>(&self, view: &ReadView, deliver: impl FnOnce(&mut Delivery) -> T) -> T {
         let compacted = self.node.reads().view().compact_revision();
         self.with(|delivery| {
             self.check_permissions(delivery, view);
             delivery.cancel_compacted(compacted);
-            deliver(delivery);
-        });
+            deliver(delivery)
+        })
     }
 
     /// Serves the watchers whose large responses wait for memory. Never returns.

@@ -1,7 +1,8 @@
 //! Serves a revision whose events, or their previous values, are too large for a turn (ADR 0046).
 //!
 //! One pass over the revision *locates* the events of all watchers that need it. Those that have none
-//! move on at once. The others wait in a line of their own, so they delay no turn.
+//! move on at once. The others wait in a line of their own, so they delay no turn. If the revision is
+//! one deletion, the watchers outside of its first and last key don't even wait for that pass.
 //!
 //! The hub then reads a part of the revision, from the first event of the next watcher in that line.
 //! Like a turn, the part serves every watcher whose events it has completely.

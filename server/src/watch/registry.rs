@@ -28,7 +28,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     ops::{
         Bound::{Excluded, Unbounded},
-        Range,
+        Range, RangeInclusive,
     },
     sync::Arc,
 };
@@ -79,6 +79,12 @@ impl Selector {
             Self::Key(only) => only == key,
             Self::Range(first, end) => &first[..] <= key && end.is_after(key),
         }
+    }
+
+    /// Whether any of these keys is selected.
+    pub fn overlaps(&self, keys: &RangeInclusive<Bytes>) -> bool {
+        let least = self.span().0.max(&keys.start()[..]);
+        least <= &keys.end()[..] && self.contains(least)
     }
 
     /// The positions of the selected items in a list of indexes that is sorted by `key`.

@@ -6,9 +6,10 @@ use crate::{
     error::{Fault, ReadError, Rejection},
     event::Event,
     ids::Revision,
-    mvcc::history,
+    mvcc::{count::SortedDeletion, history},
     schema::etcd,
 };
+use bytes::Bytes;
 use std::{
     ops::{ControlFlow, RangeInclusive},
     sync::Arc,
@@ -43,6 +44,37 @@ impl ReadView {
         }
         let read = Uncached(self.snapshot());
         Ok(history::part(&read, revision, subs, bytes_max)?)
+    }
+
+    /// Whether [`Self::deleted_keys`] may have a result. Needs no read.
+    pub fn begins_with_large_deletion(&self, revision: i64) -> bool {
+        self.large_deletion(revision).is_some()
+    }
+
+    /// The first and the last key of a revision that is known to be one large deletion and nothing else.
+    pub fn deleted_keys(&self, revision: i64) -> Result<Option<RangeInclusive<Bytes>>, Fault> {
+        let Some(deletion) = self.large_deletion(revision) else {
+            return Ok(None);
+        };
+        let key = |sub| {
+            let event = Revision::new(revision, sub);
+            history::get(self.snapshot(), event, |it| Bytes::copy_from_slice(it.key))
+        };
+        let keys = (key(0)?, key(deletion.keys - 1)?, key(deletion.keys)?);
+        Ok(match keys {
+            (Some(first), Some(last), None) => Some(first..=last),
+            _ => None,
+        })
+    }
+
+    fn large_deletion(&self, revision: i64) -> Option<SortedDeletion> {
+        let first = *self
+            .source()
+            .counts?
+            .deletions_after(revision - 1)
+            .first()?;
+        let is_kept = revision >= self.compact_revision();
+        (is_kept && first.first == Revision::new(revision, 0)).then_some(first)
     }
 
     /// Starts an export at the first row.
@@ -88,5 +120,29 @@ impl HistoryRows {
             },
         )?;
         Ok(is_last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fixture::{Store, bytes, delete_op, put_op, success};
+
+    #[test]
+    fn deleted_keys_are_known_only_if_the_revision_has_no_other_event() {
+        let (deletion, put) = (|| delete_op("k", "l"), || put_op("other", ""));
+        for (operations, expected) in [
+            (vec![deletion()], Some(bytes("k000")..=bytes("k599"))),
+            (vec![deletion(), put()], None),
+            (vec![put(), deletion()], None),
+        ] {
+            let mut store = Store::memory();
+            for number in 0..600 {
+                store.put(&format!("k{number:03}"), "");
+            }
+            store.txn(success(operations)).unwrap();
+            let revision = store.put("later", "") - 1;
+            let found = [-1, 0, 1].map(|it| store.view().deleted_keys(revision + it).unwrap());
+            assert_eq!(found, [None, expected, None]);
+        }
     }
 }

@@ -10,9 +10,19 @@ use crate::{
         response::Notice,
     },
 };
-use std::sync::Arc;
+use bytes::Bytes;
+use std::{ops::RangeInclusive, sync::Arc};
 
 impl Delivery {
+    /// Moves the watchers past a revision if it changes only `keys`, and they watch none of them.
+    /// Returns whether there were any.
+    pub fn pass_outside(&mut self, revision: i64, keys: &RangeInclusive<Bytes>) -> bool {
+        let mut outside = self.registry.catching_up_in(revision, revision);
+        outside.retain(|key| !self.registry.get(*key).watch.selector.overlaps(keys));
+        outside.iter().for_each(|key| self.complete(*key, revision));
+        !outside.is_empty()
+    }
+
     /// The keys of the watchers that need a large revision next, and have no location in it yet.
     pub fn unlocated(&mut self, revision: i64) -> Vec<Selector> {
         let due = self.registry.catching_up_in(revision, revision);

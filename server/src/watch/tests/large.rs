@@ -300,6 +300,28 @@ fn an_unrelated_watcher_does_not_wait_for_the_parts() {
 }
 
 #[test]
+fn a_watcher_outside_of_a_deletion_does_not_wait_for_the_search() {
+    let (mut world, stream) = world(1 << 30, 30_000, 0);
+    let touched = [
+        ("k00000", ""),
+        ("k29999", ""),
+        ("a", "k000001"),
+        ("k29999", "\0"),
+    ];
+    let outside = [("a", "k00000"), ("k299990", "\0"), ("other", "")];
+    for span in touched.into_iter().chain(outside) {
+        watch(&mut world, stream, span, Form::default());
+    }
+    delete_all(&mut world);
+    world.lag();
+    let revision = world.revision();
+    let keys = world.reads.view().deleted_keys(revision).unwrap().unwrap();
+    assert!(world.delivery.pass_outside(revision, &keys));
+    assert_eq!(world.delivery.counts().slow_watchers, touched.len());
+    assert!(!world.delivery.pass_outside(revision, &keys));
+}
+
+#[test]
 fn no_part_is_read_for_watchers_that_have_left_or_are_compacted() {
     let (mut world, stream) = deleted_with_watches(30_000, 0, 10_000);
     locate(&mut world);
