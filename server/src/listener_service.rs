@@ -13,7 +13,7 @@
 use crate::{
     actor::Connection,
     http::Pages,
-    memory::ConnectionMemory,
+    memory::{ConnectionMemory, MemoryPool},
     peer::PeerServices,
     rpc::{ResponseBody, ResponseFuture, RpcServer, ready_response},
 };
@@ -80,6 +80,11 @@ impl ListenerService {
             router: Some(router),
             ..Handlers::default()
         }))
+    }
+
+    /// The pool of the member's clients, if this service is for other members.
+    pub fn pool_beside_peers(&self) -> Option<&Arc<MemoryPool>> {
+        self.0.peers.as_deref().map(PeerServices::client_pool)
     }
 
     /// The service of one connection.

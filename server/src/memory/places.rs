@@ -4,8 +4,14 @@
 //! only its calls show whether it belongs to an operator. But such an overflow connection may make only
 //! vital calls, and is closed when too many newer ones have arrived. It gets a place with its first
 //! call after there is room again.
+//!
+//! The clients of closed connections come back, so new ones can arrive by the hundreds each second. A
+//! running call, such as a snapshot, therefore outlasts the connections that have none.
 
-use super::{Ceiling, ConnectionMemory, MemoryPool, SMALL_MESSAGE_BYTES, Use, connection::Account};
+use super::{
+    Ceiling, ConnectionMemory, MemoryPool, MemoryReservation, SMALL_MESSAGE_BYTES, Use,
+    connection::Account,
+};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -111,6 +117,15 @@ impl Connections {
 pub struct CountedConnection {
     /// The memory of the connection.
     pub account: ConnectionMemory,
+}
+
+impl CountedConnection {
+    /// Counts the connection in another pool too, whether that has room or not.
+    pub fn count_in(&self, pool: &Arc<MemoryPool>) -> MemoryReservation {
+        let account = self.account.0.as_ref();
+        let bytes = account.map_or(0, |it| it.connection_bytes());
+        pool.account().charge(Use::Standing, bytes)
+    }
 }
 
 impl MemoryPool {

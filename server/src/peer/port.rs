@@ -1,7 +1,7 @@
 //! Routes the requests on the peer port.
 
 use super::{counted::CountedBody, duties::DutiesService};
-use crate::{member::Member, services::Services};
+use crate::{member::Member, memory::MemoryPool, services::Services};
 use axum::{BoxError, Router, body::Body};
 use bytes::Bytes;
 use http::{Request, Response};
@@ -41,6 +41,11 @@ impl PeerServices {
             routes: supervisor.map(|it| it.routes.clone()),
             join: supervisor.map(|it| it.service.clone()),
         }
+    }
+
+    /// The pool of the member's clients.
+    pub fn client_pool(&self) -> &Arc<MemoryPool> {
+        &self.member.memory
     }
 
     /// Handles a request from the address `source`.

@@ -10,7 +10,7 @@ use crate::{
     actor::Connection,
     cluster::Callbacks,
     listener_service::ListenerService,
-    memory::{ConnectionMemory, CountedConnection, MemoryPool},
+    memory::{ConnectionMemory, CountedConnection, MemoryPool, MemoryReservation},
 };
 use parking_lot::Mutex;
 use socket2::Socket;
@@ -197,8 +197,8 @@ async fn serve_all(
             all: stopping.clone(),
             this: stopping.child_token(),
         };
-        let counted = count(&all.pool, &protocols, &stops);
-        let account = counted.account.clone();
+        let counted = count(&all.pool, &protocols, &service, &stops);
+        let account = counted.0.account.clone();
         let open = OpenConnection {
             account: account.clone(),
             cut: stops.this.clone(),
@@ -251,12 +251,20 @@ async fn serve_all(
     tasks.wait().await;
 }
 
-/// Counts a new connection in the pool.
-fn count(pool: &Arc<MemoryPool>, protocols: &Protocols, stops: &StopTokens) -> CountedConnection {
-    match protocols.tls {
+/// Counts a new connection in the pool. The peer port has a pool of its own, so that clients can't
+/// displace members. Its connections also take their memory from the clients' pool.
+fn count(
+    pool: &Arc<MemoryPool>,
+    protocols: &Protocols,
+    service: &ListenerService,
+    stops: &StopTokens,
+) -> (CountedConnection, Option<MemoryReservation>) {
+    let counted = match protocols.tls {
         Some(_) => pool.connect_tls(&stops.this),
         None => pool.connect(&stops.this),
-    }
+    };
+    let from_clients = service.pool_beside_peers().map(|it| counted.count_in(it));
+    (counted, from_clients)
 }
 
 /// Returns the socket, unless it is another member's callback or has failed.
