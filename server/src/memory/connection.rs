@@ -46,8 +46,10 @@ pub(super) struct Account {
 
 impl Account {
     pub(super) fn add(&self, to: Use, change: isize) {
-        if to == Use::Standing {
-            self.add(Use::Request, change);
+        match to {
+            Use::Kept => self.add(Use::Standing, change),
+            Use::Standing => self.add(Use::Request, change),
+            _ => {}
         }
         let now = self.bytes[to as usize].fetch_add(change, Relaxed) + change;
         if let Some(reported) = self.reported.get(to as usize) {
@@ -186,7 +188,8 @@ impl ConnectionMemory {
         else {
             return false;
         };
-        let held = (self.bytes(Use::Request) + bytes).saturating_sub(*tls_bytes);
+        let beside = tls_bytes + self.bytes(Use::Kept);
+        let held = (self.bytes(Use::Request) + bytes).saturating_sub(beside);
         if held <= SMALL_MESSAGE_BYTES.min(LEAST_BYTES + pool.places.share_bytes()) {
             // Other clients' responses must not keep a calm client out.
             pool.bytes(Use::Request) + bytes >= pool.ceiling(light)

@@ -9,8 +9,9 @@
 //! 4. Beyond the pool lies a small reserve, which light connections, keep-alives and operators' calls
 //!    use up in that order (`Ceiling`). Nothing passes beyond the reserve.
 //!
-//! The pool shrinks while leases, users and other lasting state grow (`serve/memory_limit.rs`). If
-//! connections and their streams then exceed it, the watchdog closes the heaviest connections.
+//! The pool shrinks while leases, users and other lasting state grow (`serve/memory_limit.rs`), and
+//! the buffers of connections grow with their use. If connections and their streams then exceed the
+//! pool, the watchdog closes the heaviest connections.
 
 mod connection;
 mod permits;
@@ -56,6 +57,9 @@ pub enum Use {
     Pinned,
     /// Writes that wait in the write queue.
     Queued,
+    /// What the HTTP libraries keep from earlier traffic, until the connection closes. It also counts
+    /// as standing, but makes no connection heavy.
+    Kept,
     /// Calls whose client has stopped reading.
     Stalled,
 }
@@ -158,7 +162,7 @@ impl MemoryPool {
         self.size() / 16
     }
 
-    /// How much connections and their streams must release, because the pool has shrunk below them.
+    /// How much connections and their streams must release, because they have outgrown the pool.
     pub fn excess(&self) -> usize {
         let standing = self.bytes(Use::Standing);
         if standing > self.ceiling(Ceiling::Standing) {

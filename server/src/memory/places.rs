@@ -42,10 +42,20 @@ struct Connections {
     placed: usize,
     /// Their memory without calls.
     placed_bytes: usize,
-    /// Closes each of the others, by its number.
-    overflow: BTreeMap<u64, CancellationToken>,
+    /// The others by their numbers, each with the token that closes it.
+    overflow: BTreeMap<u64, (ConnectionMemory, CancellationToken)>,
     last_number: u64,
     warned_at: Option<Instant>,
+}
+
+/// What a connection is used for, in the order of the harm that closing it does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Activity {
+    Idle,
+    /// Watches or keep-alives, which clients resume.
+    Streams,
+    /// Other calls, which would fail.
+    Calls,
 }
 
 impl Default for Places {
@@ -94,14 +104,15 @@ impl Connections {
         account.add(Use::Standing, bytes);
     }
 
-    fn add_overflow(&mut self, account: &Account, cut: CancellationToken) {
+    fn add_overflow(&mut self, account: &Arc<Account>, cut: CancellationToken) {
         self.last_number += 1;
         account.overflow.store(self.last_number, Relaxed);
-        self.overflow.insert(self.last_number, cut);
+        let memory = ConnectionMemory(Some(account.clone()));
+        self.overflow.insert(self.last_number, (memory, cut));
         while self.overflow.len() * account.connection_bytes() > account.pool.reserve_bytes() / 4
-            && let Some((_, oldest)) = self.overflow.pop_first()
+            && let Some(displaced) = self.take_least_active()
         {
-            oldest.cancel();
+            displaced.cancel();
         }
         if (self.warned_at).is_none_or(|it| it.elapsed() > WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
@@ -110,6 +121,14 @@ impl Connections {
                 "the memory can't hold more connections, so new ones serve only keep-alives, health checks and operators: close some, or raise the memory limit"
             );
         }
+    }
+
+    /// Removes the oldest of the least active overflow connections. The newer half is spared, so that
+    /// each has time for its first call.
+    fn take_least_active(&mut self) -> Option<CancellationToken> {
+        let older = self.overflow.iter().take(self.overflow.len().div_ceil(2));
+        let (&number, _) = older.min_by_key(|(_, (memory, _))| memory.activity())?;
+        self.overflow.remove(&number).map(|(_, cut)| cut)
     }
 }
 
@@ -165,6 +184,21 @@ impl ConnectionMemory {
         match account.overflow.load(Relaxed) {
             0 => true,
             number => connections.overflow.contains_key(&number) && connections.try_place(account),
+        }
+    }
+
+    /// Whether the connection has no call or stream.
+    pub fn is_idle(&self) -> bool {
+        self.activity() == Activity::Idle
+    }
+
+    fn activity(&self) -> Activity {
+        let placed = self.0.as_ref().filter(|it| it.overflow.load(Relaxed) == 0);
+        let own = placed.map_or(0, |it| it.connection_bytes()) + self.bytes(Use::Kept);
+        match self.bytes(Use::Standing) {
+            standing if self.bytes(Use::Request) > standing => Activity::Calls,
+            standing if standing > own => Activity::Streams,
+            _ => Activity::Idle,
         }
     }
 }

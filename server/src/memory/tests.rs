@@ -139,6 +139,37 @@ fn connections_beyond_their_share_displace_each_other_and_get_free_places() {
 }
 
 #[test]
+fn a_call_without_a_place_outlasts_streams_and_idle_connections() {
+    let pool = MemoryPool::new(8 << 20);
+    let _full = pool.account().charge(Use::Standing, 10 * MIB);
+    let connect = |used_for| {
+        let cut = CancellationToken::new();
+        let connection = pool.connect(&cut);
+        let charge = connection.account.charge(used_for, CALL_BYTES);
+        (cut, connection, charge)
+    };
+    let (call, stream) = (connect(Use::Request), connect(Use::Standing));
+    let _idle = Vec::from_iter((0..1000).map(|_| connect(Use::Kept)));
+    assert!(!call.0.is_cancelled() && !stream.0.is_cancelled());
+    let _streams = Vec::from_iter((0..1000).map(|_| connect(Use::Standing)));
+    assert!(!call.0.is_cancelled() && stream.0.is_cancelled());
+
+    let _calls = Vec::from_iter((0..1000).map(|_| connect(Use::Request)));
+    let newcomer = connect(Use::Kept);
+    let _later = Vec::from_iter((0..30).map(|_| connect(Use::Request)));
+    assert!(call.0.is_cancelled() && !newcomer.0.is_cancelled());
+}
+
+#[test]
+fn kept_buffers_take_places_but_leave_their_connection_light() {
+    let (pool, cut) = (pool(), CancellationToken::new());
+    let connection = pool.connect(&cut);
+    let _kept = connection.account.charge(Use::Kept, 130 * MIB);
+    assert!(connection.account.is_idle() && !connection.account.refuses(CALL_BYTES));
+    assert!(!pool.connect(&cut).account.takes_place());
+}
+
+#[test]
 fn connections_with_tls_take_more_memory_but_are_as_light() {
     let (pool, cut) = (MemoryPool::new(8 << 20), CancellationToken::new());
     let connect = || Some(pool.connect_tls(&cut)).filter(|it| it.account.takes_place());

@@ -1,6 +1,9 @@
 //! Serves HTTP on one connection, from its first request until it is closed.
 
-use super::{filter::FrameFilter, http1, http2, io::DeferredIo, limits::Limits, linger::linger};
+use super::{
+    filter::FrameFilter, http1, http2, io::DeferredIo, kept::KeptTables, limits::Limits,
+    linger::linger,
+};
 use crate::{
     listener_service::ConnectionService,
     memory::{MemoryReservation, Use},
@@ -157,6 +160,7 @@ async fn serve_http2(
     }
     let (io, token) = (socket.get_ref().clone(), stops.this.clone());
     let mut bodies = http2::Bodies::new(socket.received(), served.account().clone());
+    let kept = KeptTables::new(socket.received(), served.account());
     let mut connection = http2::handshake(socket, limits).await?;
     let pings = connection.ping_pong().expect("this is the first call");
     // The token and the timer have a separate future, so that requests don't cause polls of them.
@@ -169,15 +173,15 @@ async fn serve_http2(
         }
         let _ = stop.send(());
     });
-    let responses = http2::Responses::new(streams);
+    let mut responses = http2::Responses::new(streams, kept);
     let serving =
-        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &responses, cx));
+        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &mut responses, cx));
     if let Either::Right((ended, _)) = select(stopped, serving).await {
         return Ok(ended?);
     }
     if !stops.is_cut() {
         connection.graceful_shutdown();
-        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &responses, cx))
+        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &mut responses, cx))
             .await?;
     }
     Ok(())

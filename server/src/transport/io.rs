@@ -9,6 +9,7 @@
 //! network could receive hundreds of megabytes without a pause, while the other connections of the
 //! thread wait.
 
+use super::kept::KeptBuffers;
 use crate::memory::ConnectionMemory;
 use parking_lot::Mutex;
 use std::{
@@ -90,6 +91,7 @@ struct WriteBuffer<S> {
     moved: u64,
     /// Pauses reading, and receives `moved` for the memory watchdog.
     account: ConnectionMemory,
+    kept: KeptBuffers,
 }
 
 impl<S> WriteBuffer<S> {
@@ -151,6 +153,7 @@ impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
             self.sent = 0;
         }
         let total = slices.iter().map(|slice| slice.len()).sum();
+        self.kept.record_write(total);
         let needed = self.bytes.len() + total;
         if needed > SHRINK_ABOVE && needed > self.bytes.capacity() {
             // The response is long, so reserve space for its next parts.
@@ -181,6 +184,7 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
             first_read: None,
             last_read: Instant::now(),
             moved: 0,
+            kept: KeptBuffers::new(&account),
             account,
         })))
     }
@@ -285,7 +289,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
         if read.is_pending() && buffer.filled().len() == before {
             return Poll::Pending;
         }
-        buffered.record_moved(buffer.filled().len() - before);
+        let length = buffer.filled().len() - before;
+        buffered.record_moved(length);
+        buffered.kept.record_read(length);
         let now = Instant::now();
         buffered.first_read.get_or_insert(now);
         buffered.last_read = now;

@@ -15,6 +15,8 @@
 //!   from a client that doesn't read (`backpressure`).
 //! - `linger`: discards data that a client still sends after the last response.
 //!
+//! `kept` counts the memory that the HTTP libraries retain, and `watchdog` takes memory back.
+//!
 //! This module doesn't depend on what is served: the listener service (`ListenerService`) handles
 //! the requests.
 
@@ -33,6 +35,7 @@ mod http1;
 mod http2;
 mod huffman;
 mod io;
+mod kept;
 mod limits;
 mod linger;
 mod probe;

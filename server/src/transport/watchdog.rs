@@ -2,10 +2,12 @@
 //! is short. If a whole connection is silent and no stream reports a stall, as with HTTP/1 or an
 //! incomplete request, it closes the connection. Idle watches have nothing to read, and never count.
 //!
-//! It also closes the heaviest connections if the pool has shrunk below their streams.
+//! A connection without calls counts as silent too if it keeps large buffers from earlier ones.
+//!
+//! It also closes the heaviest connections if connections and their streams have outgrown the pool.
 
 use super::worker::{OpenConnection, Worker};
-use crate::memory::{ConnectionMemory, MemoryPool, Use};
+use crate::memory::{ConnectionMemory, MemoryPool, SMALL_MESSAGE_BYTES, Use};
 use std::{collections::HashMap, sync::Arc, thread, time::Duration};
 use tokio::{
     runtime,
@@ -101,16 +103,18 @@ fn close_heaviest(workers: &[Worker], excess: usize) {
     all.sort_unstable_by_key(|(weight, _)| *weight);
     let (mut released, mut connections) = (0, 0);
     while released < excess
-        && let Some(((bytes, _), cut)) = all.pop()
+        && let Some(((bytes, _), cut)) = all.pop_if(|((bytes, _), _)| *bytes > 0)
     {
         cut.cancel();
         (released, connections) = (released + bytes, connections + 1);
     }
-    tracing::warn!(
-        connections,
-        bytes = released,
-        "the memory pool has shrunk below its connections and watches, so the heaviest connections were closed: raise the memory limit"
-    );
+    if connections > 0 {
+        tracing::warn!(
+            connections,
+            bytes = released,
+            "the memory pool has shrunk, or its connections have grown, so the heaviest connections were closed: raise the memory limit"
+        );
+    }
 }
 
 fn stalled(workers: &[Worker], seen: &mut Seen) -> Vec<Holder> {
@@ -118,8 +122,7 @@ fn stalled(workers: &[Worker], seen: &mut Seen) -> Vec<Holder> {
     for (thread, worker) in workers.iter().enumerate() {
         worker.each(|number, OpenConnection { account, cut, .. }| {
             let (key, calls) = ((thread, number), account.bytes(Use::Stalled));
-            // The chunks of a range stream are both unsent and pinned.
-            let bytes = calls + account.bytes(Use::Unsent).max(account.bytes(Use::Pinned));
+            let bytes = held_bytes(account);
             // A socket that is paused for its queued writes is silent through no fault of its client.
             if bytes == 0 || calls == 0 && account.bytes(Use::Queued) > 0 {
                 return;
@@ -139,6 +142,15 @@ fn stalled(workers: &[Worker], seen: &mut Seen) -> Vec<Holder> {
         });
     }
     stalled
+}
+
+/// The memory that a connection holds in vain if it makes no progress.
+fn held_bytes(account: &ConnectionMemory) -> usize {
+    // The chunks of a range stream are both unsent and pinned.
+    let waiting = account.bytes(Use::Unsent).max(account.bytes(Use::Pinned));
+    let kept = account.bytes(Use::Kept);
+    let is_wasted = kept > SMALL_MESSAGE_BYTES && account.is_idle();
+    account.bytes(Use::Stalled) + waiting + if is_wasted { kept } else { 0 }
 }
 
 /// Ends the largest holders, until the others hold at most `tolerated` bytes.
@@ -177,6 +189,17 @@ mod tests {
             last.unwrap().moved
         });
         assert_eq!(progress, [5000, 5000, 5000, 7000]);
+    }
+
+    #[test]
+    fn kept_buffers_are_wasted_only_if_they_are_large_and_no_call_runs() {
+        let pool = MemoryPool::new(1 << 30);
+        for (kept, stream, held) in [(1000, 0, 0), (100_000, 1, 0), (100_000, 0, 100_000)] {
+            let connection = pool.connect(&CancellationToken::new());
+            let _kept = connection.account.charge(Use::Kept, kept);
+            let _stream = connection.account.charge(Use::Standing, stream);
+            assert_eq!(held_bytes(&connection.account), held);
+        }
     }
 
     #[tokio::test]

@@ -166,7 +166,7 @@ async fn unread_requests_count_until_they_are_read_or_refused() {
         let mut client = Client::connect().await;
         let account = client.server.account.clone();
         let _others = account.charge(Use::Request, others_bytes);
-        let held = || account.bytes(Use::Request) - others_bytes;
+        let held = || account.bytes(Use::Request) - account.bytes(Use::Kept) - others_bytes;
         let frames = frame(DATA, 0, 3, &[7; 10_000]).repeat(100);
         let end = frame(DATA, END_STREAM, 3, b"");
         client

@@ -12,7 +12,10 @@ mod window_line;
 pub(super) use incoming::Bodies;
 pub(super) use keepalive::until_unresponsive;
 
-use super::limits::{HEADERS_MAX_BYTES, Limits};
+use super::{
+    kept::KeptTables,
+    limits::{HEADERS_MAX_BYTES, Limits},
+};
 use crate::listener_service::ConnectionService;
 use bytes::Bytes;
 use h2::server::{Builder, Connection, Handshake};
@@ -46,12 +49,17 @@ const SEND_BUFFER_BYTES: usize = 400 << 10;
 pub(super) struct Responses {
     streams: Spawner,
     line: Arc<WindowLine>,
+    kept: KeptTables,
 }
 
 impl Responses {
-    pub(super) fn new(streams: Spawner) -> Self {
+    pub(super) fn new(streams: Spawner, kept: KeptTables) -> Self {
         let line = Arc::default();
-        Self { streams, line }
+        Self {
+            streams,
+            line,
+            kept,
+        }
     }
 }
 
@@ -83,7 +91,7 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S, Bytes>,
     bodies: &mut Bodies,
     service: &ConnectionService,
-    responses: &Responses,
+    responses: &mut Responses,
     cx: &mut Context<'_>,
 ) -> Poll<Result<(), h2::Error>> {
     if bodies.is_merge_due() {
@@ -104,12 +112,15 @@ pub(super) fn poll_serve<S: AsyncRead + AsyncWrite + Unpin>(
         }
         let response = service.answer(request.map(|stream| bodies.add(stream)));
         let (account, line) = (service.account().clone(), responses.line.clone());
+        let open = responses.kept.open_stream();
         responses.streams.spawn(async move {
+            let _open = open;
             if let Err(error) = respond(response, reply, account, line).await {
                 tracing::debug!(%error, "stream ended");
             }
         });
     }
+    responses.kept.update();
     if bodies.is_merge_due() {
         // The streams run first, and usually leave nothing to merge.
         cx.waker().wake_by_ref();
