@@ -74,9 +74,13 @@ pub async fn long_keys(client: &Client) -> usize {
     .await
 }
 
-/// Logs in this often. The tokens stay in memory after authentication is disabled again.
-pub async fn tokens(client: &Client, logins: usize) {
-    let (mut auth, root) = (client.auth.clone(), || "root".to_owned());
+fn root() -> String {
+    "root".to_owned()
+}
+
+/// Adds the user `root`, and enables authentication.
+pub async fn enable_auth(client: &Client) {
+    let mut auth = client.auth.clone();
     let user = pb::AuthUserAddRequest {
         name: root(),
         password: root(),
@@ -88,6 +92,11 @@ pub async fn tokens(client: &Client, logins: usize) {
     role.await.expect("it gets its role");
     let enabled = auth.auth_enable(pb::AuthEnableRequest {}).await;
     enabled.expect("authentication is enabled");
+}
+
+/// Logs in this often. The tokens stay in memory after authentication is disabled again.
+pub async fn tokens(client: &Client, logins: usize) {
+    enable_auth(client).await;
     let log_in = async || {
         let (name, password) = (root(), root());
         let request = pb::AuthenticateRequest { name, password };

@@ -1,5 +1,6 @@
 //! Memory of an idle and of a busy server.
 
+mod account;
 mod cluster;
 mod cores;
 mod deletions;
