@@ -1,6 +1,4 @@
 //! Whatever clients can grow has a share of the memory limit, and all shares fit into it together.
-//!
-//! Only the full size fills the share of the tokens, because each login takes milliseconds.
 
 use super::{deletions::fill, fillers};
 use futures_util::future::join_all;
@@ -10,7 +8,7 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{self, Cluster};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{Sampler, rss_anon_mib};
-use sternpost_conformance::{metrics, process, size, skip, wait};
+use sternpost_conformance::{metrics, process, skip, wait};
 use sternpost_proto::etcdserverpb as pb;
 use tonic::{Code, Status};
 
@@ -128,11 +126,7 @@ async fn fill_store(cluster: &Cluster) {
     fillers::leases(&client).await;
     fillers::long_keys(&client).await;
     fillers::roles(&client).await;
-    for (part, mib) in [
-        ("tokens", size(0.1, 9.0)),
-        ("leases", 40.0),
-        ("users", 31.0),
-    ] {
+    for (part, mib) in [("tokens", 9.0), ("leases", 40.0), ("users", 31.0)] {
         let is_full = || (0..3).all(|nth| lasting_mib(cluster, nth, part) > mib);
         wait::until(part, PATIENCE, || is_full().then_some(()));
     }
@@ -170,7 +164,7 @@ async fn all_shares_fit_into_the_limit_at_once() {
     };
 
     // First, because authentication cancels the watches of anonymous clients.
-    fillers::tokens(&cluster.client(0), size(500, 46_000)).await;
+    fillers::tokens(&cluster.client(0), 46_000).await;
     // These pools are full before the state grows, which the first member admits without asking.
     let mut connections = fillers::connections(cluster.endpoint(1));
     let mut watches = vec![fillers::watches(&cluster.client(2)).await];
