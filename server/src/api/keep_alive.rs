@@ -9,6 +9,7 @@ use crate::{
     actor::Actor,
     error::ApiError,
     lease::Leases,
+    memory::Use,
     rpc::{Reply, ReplyStream, Requests},
     services::Services,
 };
@@ -99,7 +100,10 @@ impl Stream for KeepAlive {
         let this = self.get_mut();
         loop {
             if let Some(mut waiting) = this.waiting.take() {
-                waiting.fill(|| this.poll_request(cx));
+                // Without memory, the next renewal begins only after the queue has emptied.
+                if !this.actor.account().refuses_vital(Use::Standing) {
+                    waiting.fill(|| this.poll_request(cx));
+                }
                 let answer = waiting.poll_answer(cx);
                 if !matches!(answer, Poll::Ready(None)) {
                     this.waiting = Some(waiting);
