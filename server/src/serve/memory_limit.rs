@@ -53,9 +53,10 @@ pub async fn follow(services: Arc<Services>) {
 fn measure_lasting(member: &Member) -> u64 {
     let reads = member.node.reads();
     let view = reads.view();
+    let auth = view.auth();
     let parts = [
         ("leases", view.lease_count().unwrap_or(0) * LEASE_BYTES),
-        ("users", view.auth().memory_bytes()),
+        ("users", auth.memory_bytes() + auth.cache_bytes()),
         ("long_keys", reads.file_key_bytes().unwrap_or(0)),
         ("tokens", member.tokens.memory_bytes() as u64),
         ("backup_backlog", reads.journal().memory_bytes() as u64),
