@@ -166,8 +166,9 @@ fn mode_used(cluster: &Cluster, follower: usize) -> &'static str {
     let page = cluster.credentials().get(endpoint, "/metrics");
     let page = page.expect("the follower serves its metrics");
     let received = metrics::samples(&page.body, &[SNAPSHOTS_RECEIVED]);
-    match received.values().any(|&count| count > 0.0) {
-        true => "snapshot",
-        false => "log",
+    if received.values().any(|&count| count > 0.0) {
+        "snapshot"
+    } else {
+        "log"
     }
 }

@@ -188,9 +188,10 @@ async fn measure(
     is_follower: bool,
     window: Duration,
 ) -> Sample {
-    let member = match is_follower {
-        true => cluster.follower().await,
-        false => cluster.wait_leader().await,
+    let member = if is_follower {
+        cluster.follower().await
+    } else {
+        cluster.wait_leader().await
     };
     let connections: Vec<_> = (0..CONNECTIONS).map(|_| cluster.client(member)).collect();
     for client in &connections {
@@ -201,9 +202,10 @@ async fn measure(
             .await
             .expect("it connects");
     }
-    let mark = match work.writes() {
-        true => Some(Mark::set(cluster).await),
-        false => None,
+    let mark = if work.writes() {
+        Some(Mark::set(cluster).await)
+    } else {
+        None
     };
     let (mut latencies, mut secs, pids) = (Latencies::default(), 0.0, pids(cluster));
     let load = async {
@@ -266,9 +268,10 @@ impl Worker {
     async fn repeat(mut self, work: Work, pause: Duration, end: Instant) -> Latencies {
         let (mut latencies, mut planned) = (Latencies::default(), Instant::now());
         loop {
-            planned = match pause.is_zero() {
-                true => Instant::now(),
-                false => planned + pause.mul_f64(-(1.0 - self.random.random::<f64>()).ln()),
+            planned = if pause.is_zero() {
+                Instant::now()
+            } else {
+                planned + pause.mul_f64(-(1.0 - self.random.random::<f64>()).ln())
             };
             if planned >= end {
                 return latencies;

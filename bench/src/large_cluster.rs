@@ -97,9 +97,10 @@ pub async fn section(size: Size, options: &Options) -> Section {
         window_secs: options.secs.unwrap_or(size.window_secs),
         ..size
     };
-    let etcd = match options.reference {
-        true => Some(measure(Kind::Etcd, size).await),
-        false => None,
+    let etcd = if options.reference {
+        Some(measure(Kind::Etcd, size).await)
+    } else {
+        None
     };
     let ours = measure(Kind::Sternpost, size).await;
     let theirs = |of: ReadValue<Figures>| etcd.as_ref().map_or(f64::NAN, of);

@@ -149,9 +149,10 @@ impl DataSet {
     }
 
     async fn measure(&self, kind: Kind, keys: u64, rounds: usize) -> Figures {
-        let quota = match keys * self.value_bytes as u64 <= COMMON_BYTES_MAX {
-            true => crate::load::QUOTA_FLAG,
-            false => "--quota-backend-bytes=137438953472",
+        let quota = if keys * self.value_bytes as u64 <= COMMON_BYTES_MAX {
+            crate::load::QUOTA_FLAG
+        } else {
+            "--quota-backend-bytes=137438953472"
         };
         let mut plan = Plan::new(kind).flag(quota);
         if self.is_secured {

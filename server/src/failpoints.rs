@@ -109,11 +109,12 @@ fn listen(address: &str) -> io::Result<()> {
 /// Only loopback addresses are allowed, because any caller can kill the process.
 fn loopback(address: &str) -> io::Result<Vec<net::SocketAddr>> {
     let found: Vec<_> = net::ToSocketAddrs::to_socket_addrs(address)?.collect();
-    match found.iter().all(|found| found.ip().is_loopback()) {
-        true => Ok(found),
-        false => Err(io::Error::other(
+    if found.iter().all(|found| found.ip().is_loopback()) {
+        Ok(found)
+    } else {
+        Err(io::Error::other(
             "it must be a loopback address, such as 127.0.0.1:22381, because any caller can kill this process",
-        )),
+        ))
     }
 }
 

@@ -175,9 +175,10 @@ impl SnapshotTask {
                 let bytes = export.bytes();
                 tracing::info!(by = self.by, bytes, "sending database snapshot to client");
             }
-            let messages = match is_last {
-                true => vec![message(&export, data, 0)],
-                false => split_into_messages(&export, data, &mut sent),
+            let messages = if is_last {
+                vec![message(&export, data, 0)]
+            } else {
+                split_into_messages(&export, data, &mut sent)
             };
             match timeout(self.read_timeout, self.sender.send(Ok(messages))).await {
                 Ok(Ok(())) if is_last => return Ok(Some(sent)),

@@ -262,9 +262,12 @@ impl Importer {
         self.last = Some(revision);
         let key = Bytes::copy_from_slice(row.key);
         let old = current::header(&self.writer.pending(), &key)?;
-        let attached = |lease: i64| match self.leases.contains(&LeaseId(lease)) {
-            true => lease,
-            false => 0,
+        let attached = |lease: i64| {
+            if self.leases.contains(&LeaseId(lease)) {
+                lease
+            } else {
+                0
+            }
         };
         let before = old.map_or(0, |old| attached(old.lease));
         let mut txn = WriteTxn::begin(&mut self.writer);
@@ -407,9 +410,10 @@ impl Importer {
     /// Compresses the newest files of the history like the others.
     fn compress(&self) -> Result<(), Fault> {
         let backend = &self.writer.backend;
-        let goal = match backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
-            true => Reclaim::Compress,
-            false => Reclaim::Garbage { tolerated_bytes: 0 },
+        let goal = if backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
+            Reclaim::Compress
+        } else {
+            Reclaim::Garbage { tolerated_bytes: 0 }
         };
         match backend.reclaim(goal, FlushPace::Full) {
             // The store is complete without it.

@@ -147,9 +147,12 @@ impl Journal {
         let entries = self.lock();
         let base = entries.base?;
         // Entries before the base are known too, if they changed nothing.
-        let point = |index| match index < base.index {
-            true => Some(StatePoint { index, ..base }),
-            false => entries.point(index),
+        let point = |index| {
+            if index < base.index {
+                Some(StatePoint { index, ..base })
+            } else {
+                entries.point(index)
+            }
         };
         point(after.index).filter(|own| *own == after)?;
         let (mut last, mut bytes, mut changes) = (after.index + count, 0, Vec::new());

@@ -84,13 +84,13 @@ impl ReadView {
     /// The revision that was current `count` revisions ago. Skipped revisions don't count.
     pub fn revision_before(&self, count: i64) -> i64 {
         let newest_first = self.cluster().jumps.made.iter().rev();
-        newest_first.fold(
-            self.revision().saturating_sub(count),
-            |revision, jump| match revision < jump.to {
-                true => revision.saturating_sub(jump.to - jump.from - 1),
-                false => revision,
-            },
-        )
+        newest_first.fold(self.revision().saturating_sub(count), |revision, jump| {
+            if revision < jump.to {
+                revision.saturating_sub(jump.to - jump.from - 1)
+            } else {
+                revision
+            }
+        })
     }
 }
 

@@ -157,9 +157,10 @@ pub fn check_files(files: &[SnapshotFile]) -> Result<(), String> {
         .iter()
         .filter(|name| name.starts_with("MANIFEST-"))
         .count();
-    match names.contains("CURRENT") && manifests == 1 {
-        true => Ok(()),
-        false => Err("CURRENT or the manifest is missing or ambiguous".to_owned()),
+    if names.contains("CURRENT") && manifests == 1 {
+        Ok(())
+    } else {
+        Err("CURRENT or the manifest is missing or ambiguous".to_owned())
     }
 }
 

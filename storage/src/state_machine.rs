@@ -439,9 +439,10 @@ impl Flusher {
 
     /// The pace of a rewrite that a client waits for.
     pub fn pace_for_callers(&self) -> FlushPace {
-        match self.shared.db_bytes() <= UNPACED_BYTES_MAX {
-            true => FlushPace::Full,
-            false => FlushPace::Routine,
+        if self.shared.db_bytes() <= UNPACED_BYTES_MAX {
+            FlushPace::Full
+        } else {
+            FlushPace::Routine
         }
     }
 

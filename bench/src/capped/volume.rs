@@ -61,9 +61,10 @@ impl Volume {
         let block = fs::read_link(format!("/sys/dev/block/{}", self.device))?;
         let node = PathBuf::from("/dev").join(block.file_name().unwrap_or_default());
         let mut losetup = Command::new("losetup");
-        match losetup.arg("--direct-io=on").arg(node).status()?.success() {
-            true => Ok(()),
-            false => Err(io::Error::other("the image allows no direct I/O")),
+        if losetup.arg("--direct-io=on").arg(node).status()?.success() {
+            Ok(())
+        } else {
+            Err(io::Error::other("the image allows no direct I/O"))
         }
     }
 

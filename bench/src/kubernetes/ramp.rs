@@ -90,8 +90,9 @@ async fn step(cluster: &Cluster, traffic: &Arc<Traffic>, events: &Recorded, rate
     println!("{what}: p99 {write_p99:.1} ms, of events {event_p99:.1} ms");
     // Events that have not arrived have no delay yet, but count against the p99 too.
     let are_events_late = (delays.len() as f64) < 0.99 * (sent as usize * cluster.size()) as f64;
-    match write_p99.max(event_p99) > P99_MAX_MS || are_events_late {
-        true => Outcome::Slow,
-        false => Outcome::Passed,
+    if write_p99.max(event_p99) > P99_MAX_MS || are_events_late {
+        Outcome::Slow
+    } else {
+        Outcome::Passed
     }
 }

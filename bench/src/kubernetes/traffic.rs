@@ -155,9 +155,10 @@ impl Traffic {
         let write = async |client: Client, nth: u64| {
             // The changes are spread evenly among the heartbeats.
             let earlier = nth * changes / all;
-            match (nth + 1) * changes / all > earlier {
-                true => self.change(client, first + earlier, Instant::now()).await,
-                false => self.heartbeat(client, nth - earlier, Instant::now()).await,
+            if (nth + 1) * changes / all > earlier {
+                self.change(client, first + earlier, Instant::now()).await
+            } else {
+                self.heartbeat(client, nth - earlier, Instant::now()).await
             }
         };
         send_all(cluster, all, write).await;

@@ -118,9 +118,10 @@ impl Kubelet {
     }
 
     fn mounts<'a>(&self, spec: &'a Value, pod: &str, user: u32) -> Vec<(PathBuf, &'a str)> {
-        let server = match spec["containers"][0]["image"] == "sternpost:previous" {
-            true => binaries::previous_release(),
-            false => binaries::sternpost(),
+        let server = if spec["containers"][0]["image"] == "sternpost:previous" {
+            binaries::previous_release()
+        } else {
+            binaries::sternpost()
         };
         let mut mounts = vec![
             (self.dir("etc"), "/etc"),

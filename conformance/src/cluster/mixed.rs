@@ -8,9 +8,10 @@ use std::path::PathBuf;
 impl Cluster {
     /// Makes one member run this server when it is next started.
     pub fn run_as(&mut self, nth: usize, kind: Kind) {
-        match kind == self.kind {
-            true => self.exceptions.remove(&nth),
-            false => self.exceptions.insert(nth, (kind, kind.program())),
+        if kind == self.kind {
+            self.exceptions.remove(&nth)
+        } else {
+            self.exceptions.insert(nth, (kind, kind.program()))
         };
     }
 

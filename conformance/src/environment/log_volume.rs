@@ -43,9 +43,10 @@ impl LogVolume {
         made.expect("a new volume is writable");
         // etcd deletes and recreates its WAL directory, which fails for a mount point. So etcd gets
         // a subdirectory.
-        let wal_dir = match kind == Kind::Etcd || environment.has(Condition::SwitchedServers) {
-            true => space.path().join("wal"),
-            false => space.path().to_owned(),
+        let wal_dir = if kind == Kind::Etcd || environment.has(Condition::SwitchedServers) {
+            space.path().join("wal")
+        } else {
+            space.path().to_owned()
         };
         Some(Self { space, wal_dir })
     }
@@ -78,9 +79,10 @@ impl LogVolume {
             if entry.file_name() == LOST_AND_FOUND {
                 continue;
             }
-            let removed = match entry.path().is_dir() {
-                true => fs::remove_dir_all(entry.path()),
-                false => fs::remove_file(entry.path()),
+            let removed = if entry.path().is_dir() {
+                fs::remove_dir_all(entry.path())
+            } else {
+                fs::remove_file(entry.path())
             };
             removed.expect("the server has ended");
         }

@@ -201,9 +201,10 @@ impl Environment {
     /// The IP version of the hosts.
     #[must_use]
     pub fn protocol(&self) -> Protocol {
-        match self.has(Condition::OnlyIpv6) {
-            true => Protocol::Ipv6,
-            false => Protocol::Ipv4,
+        if self.has(Condition::OnlyIpv6) {
+            Protocol::Ipv6
+        } else {
+            Protocol::Ipv4
         }
     }
 
@@ -241,9 +242,10 @@ impl fmt::Display for Environment {
             .iter()
             .map(|one| format!("{one:?}"))
             .collect();
-        match names.is_empty() {
-            true => formatter.write_str(NO_CONDITIONS),
-            false => formatter.write_str(&names.join(",")),
+        if names.is_empty() {
+            formatter.write_str(NO_CONDITIONS)
+        } else {
+            formatter.write_str(&names.join(","))
         }
     }
 }

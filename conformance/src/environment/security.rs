@@ -97,9 +97,10 @@ impl Security {
     /// The peer URL for `host:port`.
     #[must_use]
     pub fn peer_url(&self, address: &str) -> String {
-        let scheme = match self.secures_members {
-            true => "https",
-            false => "http",
+        let scheme = if self.secures_members {
+            "https"
+        } else {
+            "http"
         };
         format!("{scheme}://{address}")
     }

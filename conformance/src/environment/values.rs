@@ -60,9 +60,10 @@ impl Values {
             let exponent = rng.random_range(0.0..(LENGTH_MAX as f64).ln());
             return format!("{}{MARK}{}", self.name(), exponent.exp() as usize);
         }
-        match rng.random_ratio(1, SHORT_RATIO) {
-            true => self.name(),
-            false => usual,
+        if rng.random_ratio(1, SHORT_RATIO) {
+            self.name()
+        } else {
+            usual
         }
     }
 
@@ -112,9 +113,10 @@ pub fn short(value: &[u8]) -> String {
         return String::from_utf8_lossy(value).into_owned();
     };
     let text = format!("{name}{MARK}{length}");
-    match long(&text) == value {
-        true => text,
-        false => format!("{text}, but {} other bytes", value.len()),
+    if long(&text) == value {
+        text
+    } else {
+        format!("{text}, but {} other bytes", value.len())
     }
 }
 

@@ -188,9 +188,10 @@ impl Generator {
             if !is_set {
                 continue;
             }
-            let label = match self.one_in(4) {
-                true => field.json_name(),
-                false => field.name(),
+            let label = if self.one_in(4) {
+                field.json_name()
+            } else {
+                field.name()
             };
             let value = self.field(field, depth);
             parts.push(format!("\"{label}\":{value}"));

@@ -78,9 +78,10 @@ impl Write {
     /// The changes that the write makes, in the order of their events.
     #[must_use]
     pub fn changes(&self, rows: &Rows) -> Vec<Change> {
-        let ops = match self.succeeds(rows) {
-            true => &self.then,
-            false => &self.otherwise,
+        let ops = if self.succeeds(rows) {
+            &self.then
+        } else {
+            &self.otherwise
         };
         let mut changes: Vec<Change> = Vec::new();
         for op in ops {

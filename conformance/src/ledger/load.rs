@@ -257,13 +257,15 @@ impl Worker {
         };
         let reply = self.client.kv.range(request).await?.into_inner();
         let modified = reply.kvs.first().map_or(0, |kv| kv.mod_revision);
-        let otherwise = match self.rng.random_ratio(1, 2) {
-            true => vec![self.put(self.key(first, 1), 1)],
-            false => Vec::new(),
+        let otherwise = if self.rng.random_ratio(1, 2) {
+            vec![self.put(self.key(first, 1), 1)]
+        } else {
+            Vec::new()
         };
-        let then = match self.rng.random_ratio(1, 4) {
-            true => vec![Op::Delete(key.clone(), None)],
-            false => vec![self.put(key.clone(), 0)],
+        let then = if self.rng.random_ratio(1, 4) {
+            vec![Op::Delete(key.clone(), None)]
+        } else {
+            vec![self.put(key.clone(), 0)]
         };
         Ok(Action::Write(Write {
             guard: Some((key, modified)),
@@ -289,9 +291,10 @@ impl Worker {
         let short = self.rng.random_ratio(1, 3);
         let id = self.lease_base + 2 * i64::from(self.drawn);
         // Odd ids have short TTLs, even ids long ones.
-        match short {
-            true => Action::Grant(id + 1, SHORT_TTL),
-            false => Action::Grant(id, LONG_TTL),
+        if short {
+            Action::Grant(id + 1, SHORT_TTL)
+        } else {
+            Action::Grant(id, LONG_TTL)
         }
     }
 

@@ -86,15 +86,13 @@ impl Rounds {
     ) {
         let client = target.client().await;
         self.configure_values(target.test_env());
-        let answers = match self.brief {
-            true => 20..200,
-            false => 50..1500,
-        };
+        let answers = if self.brief { 20..200 } else { 50..1500 };
         let enough = self.ledger.acked() + self.rng.random_range(answers);
         let until = Instant::now()
-            + match !self.brief && self.one_in(LONG_ROUNDS) {
-                true => LONG_ROUND,
-                false => Duration::ZERO,
+            + if !self.brief && self.one_in(LONG_ROUNDS) {
+                LONG_ROUND
+            } else {
+                Duration::ZERO
             };
         let follow = tokio::spawn(self.follow(&client));
         let mut workers: Vec<_> = (0..CLIENTS)

@@ -60,9 +60,10 @@ pub fn rows(reply: &pb::RangeResponse) -> Vec<Row> {
 pub fn read(key: &str, prefix: bool, revision: i64) -> pb::RangeRequest {
     pb::RangeRequest {
         key: key.to_owned().into(),
-        range_end: match prefix {
-            true => range(key).1.into(),
-            false => Vec::new().into(),
+        range_end: if prefix {
+            range(key).1.into()
+        } else {
+            Vec::new().into()
         },
         revision,
         ..Default::default()

@@ -180,9 +180,10 @@ impl Worker {
     /// Draws a request for the lease about which a member is most likely to be wrong.
     fn observe_lease(&mut self) -> OpRequest {
         let lease = self.record.changed_lease.load(Ordering::Relaxed);
-        match self.rng.random_ratio(2, 3) {
-            true => OpRequest::Renew { lease },
-            false => OpRequest::TimeToLive { lease },
+        if self.rng.random_ratio(2, 3) {
+            OpRequest::Renew { lease }
+        } else {
+            OpRequest::TimeToLive { lease }
         }
     }
 

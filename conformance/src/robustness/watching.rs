@@ -65,9 +65,10 @@ pub async fn follow_erratically(client: Client, who: String, mut rng: StdRng, re
             }
         };
         one_stream(client.clone(), &options, note).await;
-        options.start = match rng.random() {
-            true => record.watches()[number].next_by_header(),
-            false => record.watches()[number].next(),
+        options.start = if rng.random() {
+            record.watches()[number].next_by_header()
+        } else {
+            record.watches()[number].next()
         };
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -96,9 +97,10 @@ pub async fn watch(
     let number = record.begin(who, options);
     let note = |answer| {
         record.take_in(number, answer);
-        match enough(&record.watches()[number]) {
-            true => Reaction::Close,
-            false => Reaction::Read,
+        if enough(&record.watches()[number]) {
+            Reaction::Close
+        } else {
+            Reaction::Read
         }
     };
     one_stream(client, options, note).await;
@@ -156,9 +158,10 @@ fn create(options: &WatchOptions) -> pb::WatchCreateRequest {
         range_end: range_end.into(),
         start_revision: options.start,
         prev_kv: options.previous,
-        filters: match options.no_puts {
-            true => vec![FilterType::Noput as i32],
-            false => Vec::new(),
+        filters: if options.no_puts {
+            vec![FilterType::Noput as i32]
+        } else {
+            Vec::new()
         },
         progress_notify: true,
         ..Default::default()

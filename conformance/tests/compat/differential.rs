@@ -153,9 +153,10 @@ fn compare(comparison: &Comparison) {
 }
 
 fn coverage(comparison: &Comparison) -> Coverage {
-    match comparison.users {
-        true => Coverage::with_users(),
-        false => Coverage::default(),
+    if comparison.users {
+        Coverage::with_users()
+    } else {
+        Coverage::default()
     }
 }
 

@@ -337,8 +337,9 @@ fn outline(collector: &Collector, span: &Span) -> String {
         time = child.nanos.end;
         children.push(outline(collector, &child));
     }
-    match children.is_empty() {
-        true => span.name.clone(),
-        false => format!("{}({})", span.name, children.join(" ")),
+    if children.is_empty() {
+        span.name.clone()
+    } else {
+        format!("{}({})", span.name, children.join(" "))
     }
 }

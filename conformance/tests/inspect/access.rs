@@ -22,11 +22,12 @@ fn security() -> Security {
 
 /// Appends the flags that a client needs.
 pub fn with_credentials(line: &str) -> String {
-    match is_secured() {
-        true => format!(
+    if is_secured() {
+        format!(
             "{line} --user=root:{PASSWORD} --insecure-transport=false --insecure-skip-tls-verify"
-        ),
-        false => line.to_owned(),
+        )
+    } else {
+        line.to_owned()
     }
 }
 

@@ -198,11 +198,12 @@ fn leaking_routes(listener: &str, paths: &[String], token: &str) -> Vec<String> 
         };
         let stream = http::connect(listener).expect("the port is open");
         // A watch doesn't end, and only its first answer can be a refusal.
-        let answer = match path.to_lowercase().ends_with("watch") {
-            true => stream
+        let answer = if path.to_lowercase().ends_with("watch") {
+            stream
                 .set_read_timeout(Some(PATIENCE))
-                .and_then(|()| request.begin(stream)),
-            false => request.send(stream),
+                .and_then(|()| request.begin(stream))
+        } else {
+            request.send(stream)
         };
         answer.is_ok_and(|it| has_marker(it.body.as_bytes()))
     };

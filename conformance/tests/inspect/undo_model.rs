@@ -90,9 +90,12 @@ async fn make_mistake(client: &Client, kind: usize, random: &mut StdRng) -> (i64
     let first = random.random_range(0..100);
     let requests = match kind {
         0 => vec![put(&key(first), "wrong", 0)],
-        1 => Vec::from_iter((first..first + 100).map(|nth| match random.random() {
-            true => put(&key(nth), "wrong", 0),
-            false => delete(&key(nth), ""),
+        1 => Vec::from_iter((first..first + 100).map(|nth| {
+            if random.random() {
+                put(&key(nth), "wrong", 0)
+            } else {
+                delete(&key(nth), "")
+            }
         })),
         2 | 3 => vec![delete(&key(first), "/k0")],
         _ => {

@@ -527,9 +527,10 @@ fn serve_as_old_etcd(url: &str) {
     std::thread::spawn(move || {
         for mut connection in etcd.incoming().flatten() {
             let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
-            let body = match lines.next().unwrap_or_default().contains("/version") {
-                true => r#"{"etcdserver":"3.4.23"}"#,
-                false => "[]",
+            let body = if lines.next().unwrap_or_default().contains("/version") {
+                r#"{"etcdserver":"3.4.23"}"#
+            } else {
+                "[]"
             };
             lines.find(String::is_empty);
             let head = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: 1\r\nConnection: close";

@@ -192,15 +192,12 @@ fn writes_on_both_sides_are_left_to_the_operator() {
             assert!(why.contains(&path), "{why}");
         }
         let keeps_ours = has_note;
-        match keeps_ours {
-            true => {
-                fs::remove_dir_all(member.join("snap")).expect("it is there");
-                remove(&member.join("wal"), "wal");
-            }
-            false => {
-                fs::remove_dir_all(member.join("state")).expect("it is there");
-                remove(&member.join("wal"), "log");
-            }
+        if keeps_ours {
+            fs::remove_dir_all(member.join("snap")).expect("it is there");
+            remove(&member.join("wal"), "wal");
+        } else {
+            fs::remove_dir_all(member.join("state")).expect("it is there");
+            remove(&member.join("wal"), "log");
         }
         let expected = match (keeps_ours, lease_only) {
             (true, true) => "1",

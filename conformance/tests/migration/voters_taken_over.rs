@@ -135,9 +135,10 @@ fn ask_half(cluster: &mut Cluster, half: [usize; 2], line: &str) -> Result<Strin
     wait::until("the member serves or exits", START_LIMIT, || {
         (member.has_ended() || member.is_healthy()).then_some(())
     });
-    let answer = match member.has_ended() {
-        true => Err(cluster.wait_end(half[0]).1),
-        false => Ok(ctl(cluster, half[0], line)),
+    let answer = if member.has_ended() {
+        Err(cluster.wait_end(half[0]).1)
+    } else {
+        Ok(ctl(cluster, half[0], line))
     };
     half.into_iter().for_each(|nth| cluster.kill(nth));
     answer

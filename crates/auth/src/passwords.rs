@@ -50,9 +50,10 @@ impl Passwords {
 
     /// Rejects a password that bcrypt would truncate.
     pub fn check(password: &str) -> Result<(), AuthError> {
-        match password.len() > PASSWORD_BYTES_MAX {
-            true => Err(AuthError::PasswordTooLong),
-            false => Ok(()),
+        if password.len() > PASSWORD_BYTES_MAX {
+            Err(AuthError::PasswordTooLong)
+        } else {
+            Ok(())
         }
     }
 

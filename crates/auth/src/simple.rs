@@ -140,9 +140,10 @@ impl SimpleTokens {
         known.by_user.entry(user.clone()).or_default().insert(index);
         // Copy the digest, because a reference to the entry's bytes would keep a larger buffer
         // alive.
-        let digest = match is_etcds {
-            true => digest_of(&login.etcd_letters),
-            false => Bytes::copy_from_slice(&login.token_digest),
+        let digest = if is_etcds {
+            digest_of(&login.etcd_letters)
+        } else {
+            Bytes::copy_from_slice(&login.token_digest)
         };
         let token = Token {
             user,

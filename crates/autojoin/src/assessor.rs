@@ -86,9 +86,10 @@ impl Assessor {
             || !survey.rivals.is_empty()
             || survey.statuses().any(|it| self.is_stranger(it));
         // The API server is asked only if its answer matters.
-        let size = match self.has_doubts() || starts_alone || is_contested {
-            true => sizes.get(survey).await.map_err(|error| error.to_string()),
-            false => Err("the intended size was not requested".to_owned()),
+        let size = if self.has_doubts() || starts_alone || is_contested {
+            sizes.get(survey).await.map_err(|error| error.to_string())
+        } else {
+            Err("the intended size was not requested".to_owned())
         };
         let count = match &size {
             Ok(size) => Ok(size.count()),
@@ -124,9 +125,10 @@ impl Assessor {
         let is_removed = |id| self.node.reads().view().is_removed_member(MemberId(id));
         let original = self.displacement.as_ref();
         let original = original.map_or(Original::None, |it| it.check(&own, survey, size));
-        match self.may_be_older {
-            true => (original, sole_voter::check(&own, survey, size, is_removed)),
-            false => (original, Verdict::Current),
+        if self.may_be_older {
+            (original, sole_voter::check(&own, survey, size, is_removed))
+        } else {
+            (original, Verdict::Current)
         }
     }
 

@@ -77,13 +77,14 @@ impl Election {
                 other.name
             ));
         }
-        match survey
+        if survey
             .statuses()
             .chain([own])
             .all(|it| it.founder == own.member_id)
         {
-            true => Ok(()),
-            false => Err("the members are choosing one to bootstrap the cluster".to_owned()),
+            Ok(())
+        } else {
+            Err("the members are choosing one to bootstrap the cluster".to_owned())
         }
     }
 }

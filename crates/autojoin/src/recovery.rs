@@ -121,13 +121,10 @@ impl Recovery {
                 "The last log entries of {replaced:?} are left out, because a later leader has replaced them. They were never acknowledged."
             );
         }
-        plan += match self.options.keeps_revision {
-            true => {
-                "Their revisions will be used again: restart all clients that watch or cache.\n"
-            }
-            false => {
-                "The revision will be raised and the history compacted, so that watches end and clients list again.\n"
-            }
+        plan += if self.options.keeps_revision {
+            "Their revisions will be used again: restart all clients that watch or cache.\n"
+        } else {
+            "The revision will be raised and the history compacted, so that watches end and clients list again.\n"
         };
         if !missing.is_empty() {
             let _ = writeln!(

@@ -37,12 +37,13 @@ impl Scope {
     }
 
     fn admit(&self, (name, service): (String, String)) -> Result<(), String> {
-        match self.0.is_empty() || self.0.iter().any(|host| host.contains(&service)) {
-            true => Ok(()),
-            false => Err(format!(
+        if self.0.is_empty() || self.0.iter().any(|host| host.contains(&service)) {
+            Ok(())
+        } else {
+            Err(format!(
                 "{name}{} belongs to another release",
                 service.trim_end_matches('.')
-            )),
+            ))
         }
     }
 }

@@ -181,9 +181,10 @@ impl JoinService {
         if matches!(read, Ok(Ok(()))) {
             return refuse("the cluster has a quorum again");
         }
-        match self.stopping.is_cancelled() {
-            true => refuse("the member is stopping: repeat the command once it runs again"),
-            false => Ok(()),
+        if self.stopping.is_cancelled() {
+            refuse("the member is stopping: repeat the command once it runs again")
+        } else {
+            Ok(())
         }
     }
 

@@ -114,9 +114,10 @@ impl SizeSource {
             variable("KUBERNETES_SERVICE_HOST")?,
             variable("KUBERNETES_SERVICE_PORT")?,
         );
-        let authority = match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
+        let authority = if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
         };
         let account = Path::new(SERVICE_ACCOUNT);
         let dialer = self.api_server.get_or_init(|| {
@@ -144,17 +145,18 @@ impl SizeSource {
 
 fn parse_size(response: &Response<String>) -> io::Result<Size> {
     let object: serde_json::Value = serde_json::from_str(response.body()).unwrap_or_default();
-    match object["kind"] == "StatefulSet" || object["kind"] == "Scale" {
+    if object["kind"] == "StatefulSet" || object["kind"] == "Scale" {
         // Kubernetes omits both numbers if they are 0.
-        true => Ok(Size::Replicas {
+        Ok(Size::Replicas {
             first: object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0),
             count: object["spec"]["replicas"].as_u64().unwrap_or(0),
-        }),
-        false => Err(io::Error::other(format!(
+        })
+    } else {
+        Err(io::Error::other(format!(
             "{:?} {}",
             response.version(),
             response.status()
-        ))),
+        )))
     }
 }
 

@@ -66,9 +66,10 @@ impl PodMarker {
 
     /// Errors are ignored: without the file, a restart waits for the API server.
     pub fn update(&self, node: &RaftNode) {
-        let _ = match is_sole_voter(node) {
-            true => fs::File::create_new(&self.0).map(drop),
-            false => fs::remove_file(&self.0),
+        let _ = if is_sole_voter(node) {
+            fs::File::create_new(&self.0).map(drop)
+        } else {
+            fs::remove_file(&self.0)
         };
     }
 }

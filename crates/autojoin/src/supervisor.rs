@@ -245,9 +245,10 @@ impl Supervisor {
             if now.leader.is_none() || self.readiness.check().is_err() {
                 self.report_missing_quorum(survey);
             }
-            match survey.statuses().any(|it| it.leads) {
-                true => Pace::Idle,
-                false => Pace::Busy,
+            if survey.statuses().any(|it| it.leads) {
+                Pace::Idle
+            } else {
+                Pace::Busy
             }
         };
         if pace > Pace::AtOnce {
@@ -375,9 +376,10 @@ impl Supervisor {
             .filter(|(_, at)| at.elapsed() > GONE_AFTER);
         let mut gone: Vec<u64> = gone.map(|(id, _)| *id).collect();
         let is_leaving = survey.statuses().any(|it| it.is_leaving);
-        let surplus = match !gone.is_empty() || is_leaving {
-            true => self.surplus(survey).await.unwrap_or_default(),
-            false => Vec::new(),
+        let surplus = if !gone.is_empty() || is_leaving {
+            self.surplus(survey).await.unwrap_or_default()
+        } else {
+            Vec::new()
         };
         let mut progress = self.node.progress();
         if is_leaving && !self.config.sternpost_statefulset.is_empty() {

@@ -76,9 +76,10 @@ pub fn advance(
         ));
     }
     advertise(own, true);
-    match is_done {
-        true => Ok(()),
-        false => Err("the leader has listed its https:// URL".to_owned()),
+    if is_done {
+        Ok(())
+    } else {
+        Err("the leader has listed its https:// URL".to_owned())
     }
 }
 

@@ -100,9 +100,10 @@ impl Catalog {
         }
         for file in rest.increments {
             let timeline = catalog.timeline_of(&file);
-            match file.name.bytes == file.bytes {
-                true => timeline.increments.push(file),
-                false => timeline.damaged.push(file),
+            if file.name.bytes == file.bytes {
+                timeline.increments.push(file)
+            } else {
+                timeline.damaged.push(file)
             }
         }
         for file in rest.incomplete.into_iter().chain(rest.lost) {

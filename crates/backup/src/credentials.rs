@@ -61,13 +61,14 @@ fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
 /// variable has a value.
 pub fn check(provider: Provider, is_set: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let sets = sufficient(provider);
-    match sets.iter().any(|set| set.iter().all(|name| is_set(name))) {
-        true => Ok(()),
-        false => Err(anyhow!(
+    if sets.iter().any(|set| set.iter().all(|name| is_set(name))) {
+        Ok(())
+    } else {
+        Err(anyhow!(
             "no credentials for the object store: set {}, or {} for a managed identity",
             sets[0].join(" and "),
             sets[sets.len() - 1].join(" and ")
-        )),
+        ))
     }
 }
 

@@ -149,15 +149,16 @@ impl Description {
 
     /// Checks that a restored store has the HashKV that the cluster had.
     pub fn check(&self, found: sternpost_storage::HashKv) -> anyhow::Result<()> {
-        match (found.hash, found.hash_revision) == (self.hash, self.revision) {
-            true => Ok(()),
-            false => Err(anyhow!(
+        if (found.hash, found.hash_revision) == (self.hash, self.revision) {
+            Ok(())
+        } else {
+            Err(anyhow!(
                 "HashKV is {} at revision {}, but the backup's metadata has {} at revision {}",
                 found.hash,
                 found.hash_revision,
                 self.hash,
                 self.revision
-            )),
+            ))
         }
     }
 }

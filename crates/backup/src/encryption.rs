@@ -136,9 +136,10 @@ impl Identities {
         // Parse errors give the line number, but not the line's secret content.
         let keys = IdentityFile::from_buffer(text.as_bytes()).map_err(|error| wrong(&error))?;
         let keys = keys.into_identities().map_err(|error| wrong(&error))?;
-        match keys.is_empty() {
-            true => Err(wrong(&"the file contains no age secret key")),
-            false => Ok(Self(Arc::new(keys))),
+        if keys.is_empty() {
+            Err(wrong(&"the file contains no age secret key"))
+        } else {
+            Ok(Self(Arc::new(keys)))
         }
     }
 

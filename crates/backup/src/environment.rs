@@ -47,21 +47,23 @@ pub fn settings<Key: FromStr>(prefix: &str) -> anyhow::Result<Vec<(Key, String)>
 
 /// Fails unless `value` can be sent in a header.
 pub fn check_line(name: &str, value: &str) -> anyhow::Result<()> {
-    match value.contains(char::is_control) {
-        true => Err(anyhow!(
+    if value.contains(char::is_control) {
+        Err(anyhow!(
             "{name} contains a line break or another control character: remove it"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
 /// Fails unless both URL parsers that `object_store` uses accept `url`.
 pub fn check_url(name: &str, url: &str) -> anyhow::Result<()> {
     let has_host = url::Url::parse(url).is_ok_and(|url| url.has_host());
-    match has_host && url.parse::<http::Uri>().is_ok() {
-        true => Ok(()),
-        false => Err(anyhow!(
+    if has_host && url.parse::<http::Uri>().is_ok() {
+        Ok(())
+    } else {
+        Err(anyhow!(
             "{name} does not make a valid URL: check it for spaces, quotes and typos"
-        )),
+        ))
     }
 }

@@ -81,9 +81,10 @@ pub fn store_error(error: object_store::Error) -> anyhow::Error {
     }
     let is_forbidden = status(&error) == Some(StatusCode::FORBIDDEN);
     let text = explain(&secrets::hide(text));
-    match is_forbidden {
-        true => StoreError::Forbidden(text).into(),
-        false => StoreError::Failed(text).into(),
+    if is_forbidden {
+        StoreError::Forbidden(text).into()
+    } else {
+        StoreError::Failed(text).into()
     }
 }
 

@@ -90,16 +90,18 @@ pub fn decode(file: &[u8]) -> anyhow::Result<Increment> {
             increment.format
         );
     }
-    match increment.sealed.is_empty() {
-        true => verified(increment),
-        false => Ok(increment),
+    if increment.sealed.is_empty() {
+        verified(increment)
+    } else {
+        Ok(increment)
     }
 }
 
 fn verified(increment: Increment) -> anyhow::Result<Increment> {
-    match checksum(&increment.rows) == increment.checksum {
-        true => Ok(increment),
-        false => Err(anyhow!("damaged: its checksum doesn't match")),
+    if checksum(&increment.rows) == increment.checksum {
+        Ok(increment)
+    } else {
+        Err(anyhow!("damaged: its checksum doesn't match"))
     }
 }
 

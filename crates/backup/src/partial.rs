@@ -17,9 +17,12 @@ pub fn delete(cluster: &Path, before: SystemTime) -> io::Result<()> {
 
 /// A running upload may have renamed the file since it was listed.
 fn delete_if_old(file: &Path, before: SystemTime) -> io::Result<()> {
-    let delete = || match fs::symlink_metadata(file)?.modified()? < before {
-        true => fs::remove_file(file),
-        false => Ok(()),
+    let delete = || {
+        if fs::symlink_metadata(file)?.modified()? < before {
+            fs::remove_file(file)
+        } else {
+            Ok(())
+        }
     };
     match delete() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

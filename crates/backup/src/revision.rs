@@ -18,9 +18,10 @@ const MARGIN: i64 = 1_000_000_000;
 #[must_use]
 pub fn unused_revision(known: i64, now: DateTime<Utc>) -> i64 {
     let by_clock = (now.timestamp_millis() - EPOCH_UNIX_MILLIS).saturating_mul(REVISIONS_PER_MILLI);
-    match by_clock > known {
-        true => by_clock,
-        false => known.saturating_add(MARGIN),
+    if by_clock > known {
+        by_clock
+    } else {
+        known.saturating_add(MARGIN)
     }
 }
 

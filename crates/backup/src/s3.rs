@@ -33,9 +33,10 @@ pub fn open(bucket: &str, options: &S3Options) -> anyhow::Result<ChecksumsOnDema
     let is_named = ["AWS_PROFILE", "AWS_CONFIG_FILE"]
         .into_iter()
         .any(|it| variable(it).is_some());
-    let of_profile = match missing.is_some() || is_named {
-        true => profile.settings()?,
-        false => ProfileSettings::default(),
+    let of_profile = if missing.is_some() || is_named {
+        profile.settings()?
+    } else {
+        ProfileSettings::default()
     };
     // A bulk deletion reports a missing or forbidden key only in the text of its error.
     let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);

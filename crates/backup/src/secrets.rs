@@ -28,9 +28,12 @@ pub fn hide(mut text: String) -> String {
 fn configured() -> impl Iterator<Item = String> {
     let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let names = names.filter(|name| PROVIDERS.iter().any(|it| name.starts_with(it)));
-    let values = names.filter_map(|name| match name.ends_with("_TOKEN_FILE") {
-        true => Some(read_file(variable(&name)?).ok()?.trim().to_owned()),
-        false => variable(&name).filter(|_| SECRETS.iter().any(|it| name.ends_with(it))),
+    let values = names.filter_map(|name| {
+        if name.ends_with("_TOKEN_FILE") {
+            Some(read_file(variable(&name)?).ok()?.trim().to_owned())
+        } else {
+            variable(&name).filter(|_| SECRETS.iter().any(|it| name.ends_with(it)))
+        }
     });
     values.chain(Profile::selected().keys().ok().and_then(|keys| keys.token))
 }
@@ -50,9 +53,10 @@ fn hide_tokens(mut text: String) -> String {
             let rest = word.trim_start_matches(in_token);
             // Base64 has many capital letters, unlike the long path of a backup.
             let capitals = word.bytes().filter(u8::is_ascii_uppercase).count();
-            match word.len() > TOKEN_BYTES_MIN && capitals > word.len() / 5 {
-                true => [HIDDEN, rest],
-                false => [word, ""],
+            if word.len() > TOKEN_BYTES_MIN && capitals > word.len() / 5 {
+                [HIDDEN, rest]
+            } else {
+                [word, ""]
             }
         });
     words.collect()

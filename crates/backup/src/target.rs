@@ -278,9 +278,12 @@ impl Search<'_> {
 
     /// Advances from the end of a file to the last entry that was seen by the time `millis`.
     async fn at_time(&mut self, from: Name, millis: i64) -> anyhow::Result<Option<u64>> {
-        let is_misplaced = |it: Name| match it.index > from.index {
-            true => it.unix_millis < from.unix_millis - CLOCK_SKEW_MILLIS_MAX,
-            false => it.index < from.index && it.unix_millis - CLOCK_SKEW_MILLIS_MAX > millis,
+        let is_misplaced = |it: Name| {
+            if it.index > from.index {
+                it.unix_millis < from.unix_millis - CLOCK_SKEW_MILLIS_MAX
+            } else {
+                it.index < from.index && it.unix_millis - CLOCK_SKEW_MILLIS_MAX > millis
+            }
         };
         if self.timeline.names().any(is_misplaced) {
             self.warnings.push("a clock has jumped across this time, which may mean several states: check the revision".to_owned());

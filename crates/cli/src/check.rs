@@ -110,9 +110,10 @@ impl Check {
             Some(directory) => print::text(form, &summary(directory))?,
             None => print::rows(form, &Vec::from_iter(rows))?,
         };
-        match !sources.has_damage && (single.is_some() || plan.newest.len() == 1) {
-            true => Ok(text),
-            false => Err(Failure::Findings(text)),
+        if !sources.has_damage && (single.is_some() || plan.newest.len() == 1) {
+            Ok(text)
+        } else {
+            Err(Failure::Findings(text))
         }
     }
 }

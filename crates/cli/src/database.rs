@@ -88,9 +88,10 @@ fn pass(
         writer.bucket(&bucket)?;
         rows.each(&bucket, &mut |key, value| {
             writer.put(key, value)?;
-            match writer.ready() < PIECE_BYTES {
-                true => Ok(()),
-                false => out(&writer.take()),
+            if writer.ready() < PIECE_BYTES {
+                Ok(())
+            } else {
+                out(&writer.take())
             }
         })?;
     }
@@ -105,11 +106,12 @@ fn verify_copy(rows: &File, copy: &Path) -> anyhow::Result<()> {
         let status = snapshot::status(file)?;
         anyhow::Ok((status.hash, status.revision, status.keys))
     };
-    match summary(rows)? == summary(&File::open(copy)?)? {
-        true => Ok(()),
-        false => Err(anyhow!(
+    if summary(rows)? == summary(&File::open(copy)?)? {
+        Ok(())
+    } else {
+        Err(anyhow!(
             "the rewritten database differs: nothing was changed"
-        )),
+        ))
     }
 }
 

@@ -143,9 +143,10 @@ struct ProgressPrinter {
 
 impl ProgressPrinter {
     fn print(&mut self, progress: &MigrateProgress) {
-        let every = match self.is_ready {
-            true => READY_REPORT_INTERVAL,
-            false => REPORT_INTERVAL,
+        let every = if self.is_ready {
+            READY_REPORT_INTERVAL
+        } else {
+            REPORT_INTERVAL
         };
         let is_step = matches!(
             progress,

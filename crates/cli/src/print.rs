@@ -153,9 +153,10 @@ pub fn length(bytes: u64) -> String {
         unit += 1;
     }
     let rounded = (value * 10.0 + 0.5).floor() / 10.0;
-    match unit > 0 && rounded < 10.0 {
-        true => format!("{rounded:.1} {}", UNITS[unit]),
-        false => format!("{rounded:.0} {}", UNITS[unit]),
+    if unit > 0 && rounded < 10.0 {
+        format!("{rounded:.1} {}", UNITS[unit])
+    } else {
+        format!("{rounded:.0} {}", UNITS[unit])
     }
 }
 

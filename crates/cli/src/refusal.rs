@@ -27,9 +27,10 @@ pub fn explain(program: &str, error: &clap::Error) -> Result<String, Failure> {
     let command = command.split_once(' ').map_or("", |(_, below)| below);
     if is_positional_error(error) {
         let text = format!("{command} {}{hint}", expected_arguments(command));
-        return Err(match CHECKED_LATE.contains(&command) {
-            true => Failure::Arguments(text),
-            false => Failure::Work(text),
+        return Err(if CHECKED_LATE.contains(&command) {
+            Failure::Arguments(text)
+        } else {
+            Failure::Work(text)
         });
     }
     Err(Failure::Work(reason(program, error) + &hint))

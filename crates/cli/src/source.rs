@@ -126,9 +126,10 @@ pub fn urls(flag: &str, endpoints: &str, is_tls: bool) -> anyhow::Result<Vec<Str
     let scheme = if is_tls { "https" } else { "http" };
     let urls = endpoints.split(',').map(str::trim).map(|endpoint| {
         let endpoint = without_user(endpoint);
-        let url = match endpoint.contains("://") {
-            true => endpoint.to_owned(),
-            false => format!("{scheme}://{endpoint}"),
+        let url = if endpoint.contains("://") {
+            endpoint.to_owned()
+        } else {
+            format!("{scheme}://{endpoint}")
         };
         let rest = url
             .strip_prefix("http://")

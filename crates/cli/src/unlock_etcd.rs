@@ -26,11 +26,10 @@ impl UnlockEtcd {
     pub fn run(&self) -> Result<String, Failure> {
         let dir = self.data_dir.display();
         let was_locked = unlock_etcd(&self.data_dir, self.wal_dir.as_deref());
-        Ok(match was_locked.map_err(Failure::work)? {
-            true => {
-                format!("etcd can start on {dir} again, without the writes since the takeover.\n")
-            }
-            false => format!("etcd is not locked out of {dir}.\n"),
+        Ok(if was_locked.map_err(Failure::work)? {
+            format!("etcd can start on {dir} again, without the writes since the takeover.\n")
+        } else {
+            format!("etcd is not locked out of {dir}.\n")
         })
     }
 }

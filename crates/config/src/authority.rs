@@ -21,9 +21,10 @@ pub fn parse(authority: &str, is_http: bool) -> Result<(Option<&str>, String), S
         Some(0) => parse_literal(address)?,
         Some(_) => return Err("invalid IP-literal".to_owned()),
         None => {
-            let colon = match is_http {
-                true => address.find(':'),
-                false => address.rfind(':'),
+            let colon = if is_http {
+                address.find(':')
+            } else {
+                address.rfind(':')
             };
             check_port(colon.map_or("", |at| &address[at..]))?;
             decode_host(address, |byte| !byte.is_ascii())?
@@ -111,9 +112,10 @@ pub fn decode(text: &str, may_escape: impl Fn(u8) -> bool) -> Result<String, Str
 pub fn encode(address: &str) -> String {
     let mut text = String::with_capacity(address.len());
     for byte in address.bytes() {
-        match is_plain(byte) {
-            true => text.push(char::from(byte)),
-            false => text.push_str(&format!("%{byte:02X}")),
+        if is_plain(byte) {
+            text.push(char::from(byte))
+        } else {
+            text.push_str(&format!("%{byte:02X}"))
         }
     }
     text

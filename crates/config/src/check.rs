@@ -195,13 +195,13 @@ fn bootstrap(config: &Config, is_given: &dyn Fn(&str) -> bool) -> Result<(), Str
 
 fn join(config: &Config, has_other_source: bool) -> Result<(), &'static str> {
     if config.sternpost_join.is_empty() {
-        return match config.sternpost_replace_lost_members
-            || !config.sternpost_statefulset.is_empty()
+        return if config.sternpost_replace_lost_members || !config.sternpost_statefulset.is_empty()
         {
-            true => Err(
+            Err(
                 "--sternpost-replace-lost-members and --sternpost-statefulset need --sternpost-join",
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         };
     }
     if has_other_source {
@@ -216,11 +216,12 @@ fn join(config: &Config, has_other_source: bool) -> Result<(), &'static str> {
         .sternpost_join
         .iter()
         .chain(&config.initial_advertise_peer_urls);
-    match urls.any(|url| url.scheme.is_file()) {
-        true => Err(
+    if urls.any(|url| url.scheme.is_file()) {
+        Err(
             "--sternpost-join needs http:// or https:// URLs, also in --initial-advertise-peer-urls",
-        ),
-        false => Ok(()),
+        )
+    } else {
+        Ok(())
     }
 }
 

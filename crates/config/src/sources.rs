@@ -320,9 +320,10 @@ impl SettingsReader {
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), BadValue> {
         match deprecated::find(name) {
             Some(DeprecatedFlag::Renamed(new)) => {
-                let why = match is_own(name) {
-                    true => "has a new name",
-                    false => "was removed in etcd 3.7",
+                let why = if is_own(name) {
+                    "has a new name"
+                } else {
+                    "was removed in etcd 3.7"
                 };
                 self.notices
                     .push(ConfigMessage::new(format!("--{name} {why}; using --{new}")));

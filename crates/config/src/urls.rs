@@ -84,9 +84,10 @@ impl Url {
 
     fn check_address(&self, redacted: &str) -> Result<(), String> {
         if self.scheme.is_file() {
-            return match self.authority.is_empty() && self.path.is_empty() {
-                true => Err(format!("URL does not name a socket file: {redacted}")),
-                false => Ok(()),
+            return if self.authority.is_empty() && self.path.is_empty() {
+                Err(format!("URL does not name a socket file: {redacted}"))
+            } else {
+                Ok(())
             };
         }
         let port = self.split_port().map(|(_, port)| port.parse::<u16>());

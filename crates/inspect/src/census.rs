@@ -105,9 +105,10 @@ impl UsageScan {
                 }
             }
         }
-        match recounts {
-            true => Pass::Recount(Revision::new(0, 0)),
-            false => Pass::Current(FIRST_KEY.into()),
+        if recounts {
+            Pass::Recount(Revision::new(0, 0))
+        } else {
+            Pass::Current(FIRST_KEY.into())
         }
     }
 
@@ -191,9 +192,10 @@ pub(crate) fn changes(
     view.change_sizes(from, to, &mut |key, value_bytes| {
         visit(key, (key.len() + value_bytes) as u64);
         (rows, bytes) = (rows + 1, bytes + key.len() + value_bytes);
-        match rows < STEP_ROWS && bytes < STEP_BYTES {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
+        if rows < STEP_ROWS && bytes < STEP_BYTES {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
         }
     })
 }

@@ -46,9 +46,10 @@ const WRITES: &[(&str, &str)] = methods! {
 
 /// Pairs of an HTTP path and a gRPC path. Only `write` mode exposes methods that change anything.
 pub fn routes(mode: ConsoleMode) -> Vec<(&'static str, &'static str)> {
-    match mode == ConsoleMode::Write {
-        true => [READS, WRITES].concat(),
-        false => READS.to_vec(),
+    if mode == ConsoleMode::Write {
+        [READS, WRITES].concat()
+    } else {
+        READS.to_vec()
     }
 }
 

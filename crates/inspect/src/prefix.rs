@@ -84,9 +84,10 @@ pub(crate) fn resource(prefix: &[u8]) -> Option<String> {
 /// each Kubernetes resource is a group. Elsewhere, each first path segment is a group. Groups never
 /// overlap.
 pub(crate) fn is_group(prefix: &[u8]) -> bool {
-    match prefix.starts_with(b"/registry/") {
-        true => resource(prefix).is_some(),
-        false => prefix != b"/" && matches!(parent(prefix), Some(b"" | b"/")),
+    if prefix.starts_with(b"/registry/") {
+        resource(prefix).is_some()
+    } else {
+        prefix != b"/" && matches!(parent(prefix), Some(b"" | b"/"))
     }
 }
 

@@ -124,9 +124,10 @@ pub fn in_force<'a, T>(
 pub fn level_for(set: &[LimitRule], removed: &[LimitRule], current: &[LimitRule]) -> u32 {
     let mut kept = current.iter().filter(|it| !removed.contains(it)).chain(set);
     let is_layer = |old, new| subject(old) == subject(new) && identity(old) != identity(new);
-    match kept.any(|old| set.iter().any(|new| is_layer(old, new))) {
-        true => feature_level::LAYERED_RULES,
-        false => feature_level::LIMITS,
+    if kept.any(|old| set.iter().any(|new| is_layer(old, new))) {
+        feature_level::LAYERED_RULES
+    } else {
+        feature_level::LIMITS
     }
 }
 

@@ -74,9 +74,10 @@ impl Operations {
 
     /// Counts the operations of the branch that a transaction executed.
     fn add_txn(&mut self, txn: &TxnRequest, answer: &TxnResponse) {
-        let branch = match answer.succeeded {
-            true => &txn.success,
-            false => &txn.failure,
+        let branch = if answer.succeeded {
+            &txn.success
+        } else {
+            &txn.failure
         };
         for (operation, part) in branch.iter().zip(&answer.responses) {
             match (&operation.request, &part.response) {

@@ -66,11 +66,12 @@ impl WatchPosition {
         }
         if answer.canceled {
             let why = answer.cancel_reason;
-            return Err(match why.contains("permission denied") {
-                true => MigrateError::Fatal(format!(
+            return Err(if why.contains("permission denied") {
+                MigrateError::Fatal(format!(
                     "the source refused the watch ({why}): --user must have the role root"
-                )),
-                false => MigrateError::Unreachable(format!("the source closed the watch: {why}")),
+                ))
+            } else {
+                MigrateError::Unreachable(format!("the source closed the watch: {why}"))
             });
         }
         self.part.extend(answer.events);

@@ -112,14 +112,15 @@ impl SourceCluster {
 
     /// Fails if a response comes from a different cluster than the first response did.
     pub fn check_cluster(&self, header: &pb::ResponseHeader) -> Result<(), MigrateError> {
-        match *self.cluster.get_or_init(|| header.cluster_id) == header.cluster_id {
-            true => Ok(()),
-            false => Err(MigrateError::Fatal(format!(
+        if *self.cluster.get_or_init(|| header.cluster_id) == header.cluster_id {
+            Ok(())
+        } else {
+            Err(MigrateError::Fatal(format!(
                 "the endpoints belong to several clusters, or the source was restored meanwhile: \
                  got cluster ID {:x}, expected {:x}",
                 header.cluster_id,
                 self.cluster.get().copied().unwrap_or_default()
-            ))),
+            )))
         }
     }
 

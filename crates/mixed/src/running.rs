@@ -290,9 +290,10 @@ impl Mixed {
     /// settled. No membership change is made meanwhile.
     pub async fn end<T>(&self, propose: impl AsyncFnOnce() -> T) -> Option<T> {
         let _alone = self.local.changing.write().await;
-        match self.has_settled() {
-            true => Some(propose().await),
-            false => None,
+        if self.has_settled() {
+            Some(propose().await)
+        } else {
+            None
         }
     }
 }

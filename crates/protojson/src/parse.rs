@@ -245,9 +245,10 @@ fn bytes(text: &str) -> Option<Vec<u8>> {
     if text.contains(['\r', '\n']) {
         return bytes(&text.replace(['\r', '\n'], ""));
     }
-    let alphabet: &Alphabet = match text.contains(['-', '_']) {
-        true => &URL_SAFE,
-        false => &STANDARD,
+    let alphabet: &Alphabet = if text.contains(['-', '_']) {
+        &URL_SAFE
+    } else {
+        &STANDARD
     };
     let padding = match text.len() % 4 {
         0 => DecodePaddingMode::RequireCanonical,

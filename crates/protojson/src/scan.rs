@@ -190,9 +190,10 @@ impl Scanner {
     /// Called at the end of a value or a field name.
     fn ended(&mut self) -> Step {
         self.state = ScanState::After;
-        match self.open.is_empty() {
-            true => Step::Last,
-            false => Step::Inside,
+        if self.open.is_empty() {
+            Step::Last
+        } else {
+            Step::Inside
         }
     }
 

@@ -61,9 +61,10 @@ pub fn certificates(file: &[u8]) -> Result<Vec<Vec<u8>>, PemError> {
             return Err(PemError::WrappedCertificate(number));
         }
     }
-    match found.is_empty() {
-        true => Err(PemError::NoCertificate),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(PemError::NoCertificate)
+    } else {
+        Ok(found)
     }
 }
 

@@ -58,9 +58,10 @@ fn resolves_to(hosts: &[String], caller: IpAddr) -> bool {
 fn all_names(address: IpAddr) -> Vec<String> {
     let file = std::fs::read("/etc/hosts").unwrap_or_default();
     let names = names_in_hosts(&String::from_utf8_lossy(&file), address);
-    match names.is_empty() {
-        true => dns::lookup_ptr(address),
-        false => names,
+    if names.is_empty() {
+        dns::lookup_ptr(address)
+    } else {
+        names
     }
 }
 

@@ -62,9 +62,10 @@ impl Resolver {
         drop(tokio::time::timeout(FRESH_WAIT, name.wait_for(|it| !it.is_running)).await);
         let usable = name.wait_for(|it| !it.is_running || !it.addresses.is_empty());
         let found = usable.await.map_err(io::Error::other)?;
-        match found.addresses.is_empty() {
-            true => Err(io::Error::other(format!("{authority}: {}", found.error))),
-            false => Ok(found.addresses.clone()),
+        if found.addresses.is_empty() {
+            Err(io::Error::other(format!("{authority}: {}", found.error)))
+        } else {
+            Ok(found.addresses.clone())
         }
     }
 

@@ -32,9 +32,10 @@ impl Revoked {
         let mut serials = BTreeMap::<Vec<u8>, BTreeSet<Vec<u8>>>::new();
         while serials.is_empty() || !rest.is_empty() {
             let (after, list) = CertificateRevocationList::from_der(rest).map_err(|_| {
-                source.error(match serials.is_empty() {
-                    true => "holds no revocation list: it must be a CRL in DER or PEM",
-                    false => "holds other data after a revocation list: remove that data",
+                source.error(if serials.is_empty() {
+                    "holds no revocation list: it must be a CRL in DER or PEM"
+                } else {
+                    "holds other data after a revocation list: remove that data"
                 })
             })?;
             let revoked = list.iter_revoked_certificates();

@@ -161,9 +161,10 @@ impl HandshakeConfig {
     pub fn incoming(&self, hello: &ClientHello<'_>, is_masked: bool) -> Option<Arc<ServerConfig>> {
         let is_preferred = hello.named_groups().is_none_or(has_preferred);
         if is_masked {
-            let provider = match is_preferred {
-                true => &self.suites.preferred,
-                false => &self.suites.provider,
+            let provider = if is_preferred {
+                &self.suites.preferred
+            } else {
+                &self.suites.provider
             };
             return self.make_incoming(&Arc::new(unmasking(provider)), original);
         }

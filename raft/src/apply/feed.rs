@@ -137,9 +137,10 @@ impl Ring {
             (FeedItem::Lagged(self.view.clone()), self.next)
         } else {
             let chunk = self.chunks.get((wanted - first) as usize)?;
-            let item = match chunk.omits_events {
-                true => FeedItem::Lagged(chunk.published.view.clone()),
-                false => FeedItem::Next(chunk.published.clone()),
+            let item = if chunk.omits_events {
+                FeedItem::Lagged(chunk.published.view.clone())
+            } else {
+                FeedItem::Next(chunk.published.clone())
             };
             (item, wanted + 1)
         };

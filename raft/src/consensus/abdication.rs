@@ -107,9 +107,10 @@ impl Abdication {
         let acked = acked.map(|at| at.into_inner());
         let term = self.lead.elected_term().filter(|_| !self.is_sole_voter());
         let confirmed = term.map(|term| (term, acked));
-        state.silent_ticks = match std::mem::replace(&mut state.confirmed, confirmed) == confirmed {
-            true => state.silent_ticks.saturating_add(1),
-            false => 0,
+        state.silent_ticks = if std::mem::replace(&mut state.confirmed, confirmed) == confirmed {
+            state.silent_ticks.saturating_add(1)
+        } else {
+            0
         };
         let candidacy = &self.lead.context.candidacy;
         if let Some((term, _)) = confirmed
@@ -185,9 +186,10 @@ impl Abdication {
         let mut successors = progress.successors(context.election_timeout);
         successors.retain(|id| helps || !progress.members[id].is_full);
         if !successors.is_empty() {
-            match helps {
-                true => tracing::warn!("disk writes stalled; transferring leadership"),
-                false => tracing::warn!("the volume is nearly full; transferring leadership"),
+            if helps {
+                tracing::warn!("disk writes stalled; transferring leadership")
+            } else {
+                tracing::warn!("the volume is nearly full; transferring leadership")
             }
             let lead = self.lead.clone();
             state.transfer.spawn(async move {

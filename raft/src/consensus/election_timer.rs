@@ -81,9 +81,10 @@ impl ElectionTimer {
             let may_campaign = self.may_campaign(had_leader.elapsed());
             self.allow_leader_to_campaign(may_campaign && now.is_leader);
             if now != last || now.is_leader {
-                votes = match now.vote.committed {
-                    true => 0,
-                    false => votes + u32::from(now.vote != last.vote),
+                votes = if now.vote.committed {
+                    0
+                } else {
+                    votes + u32::from(now.vote != last.vote)
                 };
                 let passed = now.renewed.map_or(step, |at| at.elapsed());
                 let passed = passed.min(timing.tick());

@@ -124,9 +124,10 @@ impl LeaderOps {
         let mut leadership = self.leadership.clone();
         let next = leadership.wait_for(|now| now.leader.is_some_and(|id| id != self.member()));
         let leader = next.await.map_err(|_| TransferError::Stopped)?.leader;
-        match leader.is_some_and(accepts) {
-            true => Ok(()),
-            false => Err(TransferError::TimedOut),
+        if leader.is_some_and(accepts) {
+            Ok(())
+        } else {
+            Err(TransferError::TimedOut)
         }
     }
 

@@ -185,9 +185,10 @@ impl ReadRounds {
             return Err(ReadIndexError::LeaderChanged);
         };
         // Before the startup check, the vote may be that of an older copy.
-        let vote = match self.peers.guard.permit.is_granted() {
-            true => current_vote(&self.raft).await.ok(),
-            false => None,
+        let vote = if self.peers.guard.permit.is_granted() {
+            current_vote(&self.raft).await.ok()
+        } else {
+            None
         };
         let vote = vote.as_ref().map(vote_to_message);
         let call = || channel.read_index(ReadIndexRequest { vote });

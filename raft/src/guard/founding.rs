@@ -34,11 +34,12 @@ pub enum Founding {
 
 pub(super) fn origin(parts: &GuardParts) -> Founding {
     let view = parts.reads.view();
-    match view.is_new_cluster() {
-        true => Founding::Pending {
+    if view.is_new_cluster() {
+        Founding::Pending {
             log_end: parts.log.range().end,
-        },
-        false => origin_of(view.lineage(), parts.identity.cluster_id),
+        }
+    } else {
+        origin_of(view.lineage(), parts.identity.cluster_id)
     }
 }
 
@@ -57,9 +58,10 @@ pub(super) fn admit(guard: &Guard, caller: &Caller) -> Result<(), Refusal> {
     if theirs != own {
         return Err(guard.report(Refusal::OtherFounding { theirs, own }));
     }
-    match forced < own_forced && !knows(&guard.parts.reads.view(), MemberId(caller.from)) {
-        true => Err(Refusal::ForcedWithout),
-        false => Ok(()),
+    if forced < own_forced && !knows(&guard.parts.reads.view(), MemberId(caller.from)) {
+        Err(Refusal::ForcedWithout)
+    } else {
+        Ok(())
     }
 }
 

@@ -45,9 +45,10 @@ impl Guard {
             self.parts.reads.view().feature_level(),
             caller.feature_level,
         );
-        match supported < level {
-            true => Err(Refusal::FeatureLevel { level, supported }),
-            false => Ok(()),
+        if supported < level {
+            Err(Refusal::FeatureLevel { level, supported })
+        } else {
+            Ok(())
         }
     }
 
@@ -123,9 +124,10 @@ impl Guard {
             self.note(caller, term, None);
         }
         let last = request.last.as_ref().map(log_id_from_message);
-        match self.permit.prefers_another(caller.from, last) {
-            true => Err(Refusal::PrefersAnother),
-            false => Ok(term),
+        if self.permit.prefers_another(caller.from, last) {
+            Err(Refusal::PrefersAnother)
+        } else {
+            Ok(term)
         }
     }
 
@@ -137,9 +139,10 @@ impl Guard {
     ) -> Checked {
         own_term(request.from.as_ref(), caller)?;
         self.permit.given().await?;
-        match request.to == self.parts.identity.member_id {
-            true => Ok(()),
-            false => Err(Refusal::OtherSuccessor),
+        if request.to == self.parts.identity.member_id {
+            Ok(())
+        } else {
+            Err(Refusal::OtherSuccessor)
         }
     }
 
@@ -160,9 +163,10 @@ impl Guard {
 
     /// The beginning of a snapshot.
     pub(crate) fn snapshot(&self) -> Checked {
-        match self.permit.is_granted() {
-            true => Ok(()),
-            false => Err(Refusal::Starting),
+        if self.permit.is_granted() {
+            Ok(())
+        } else {
+            Err(Refusal::Starting)
         }
     }
 }
@@ -254,9 +258,10 @@ impl Guard {
         };
         let own = acknowledged::own(&self.parts.log).await;
         let own = own.map_err(|_closed| Refusal::Stopping)?;
-        match own >= acknowledged || self.permit.is_settled() {
-            true => Ok(()),
-            false => Err(self.stop_older_copy(own, acknowledged)),
+        if own >= acknowledged || self.permit.is_settled() {
+            Ok(())
+        } else {
+            Err(self.stop_older_copy(own, acknowledged))
         }
     }
 }

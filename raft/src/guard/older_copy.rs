@@ -84,9 +84,10 @@ impl DataLocation {
     fn describe(&self, found: Acknowledged, acknowledged: Acknowledged) -> Refusal {
         let (parent, wal) = (self.parent.display(), self.wal.display());
         Refusal::OlderCopy {
-            place: match self.wal.starts_with(&self.parent) {
-                true => parent.to_string(),
-                false => format!("{parent} and {wal}"),
+            place: if self.wal.starts_with(&self.parent) {
+                parent.to_string()
+            } else {
+                format!("{parent} and {wal}")
             },
             member: self.member,
             found,

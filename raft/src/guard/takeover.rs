@@ -19,9 +19,10 @@ pub(super) fn etcd_term(view: &ReadView) -> u64 {
 /// Like [`etcd_term`], but 0 until the leader has confirmed the takeover. Before that, a term that is
 /// lower than another member's may only mean that this member is behind.
 fn confirmed_term(view: &ReadView) -> u64 {
-    match view.digest_is_comparable() {
-        true => etcd_term(view),
-        false => 0,
+    if view.digest_is_comparable() {
+        etcd_term(view)
+    } else {
+        0
     }
 }
 

@@ -235,9 +235,10 @@ impl HousekeeperLoop {
                 .purger
                 .needs_flush(self.housekeeper.wakes.unflushed().1)
             || self.volume.is_short();
-        let pace = match is_urgent {
-            true => FlushPace::Full,
-            false => FlushPace::Routine,
+        let pace = if is_urgent {
+            FlushPace::Full
+        } else {
+            FlushPace::Routine
         };
         if let Some(full) = self.try_flush(pace)? {
             tracing::warn!(error = %full, "state directory: no space left on device; trying to flush again each second");
@@ -348,12 +349,12 @@ impl HousekeeperLoop {
             return None;
         }
         // A step takes only a millisecond on the apply thread, and committed entries have priority.
-        Some(match self.reclaims.hurries_compaction() {
-            true => Duration::ZERO,
-            false => self
-                .compaction
+        Some(if self.reclaims.hurries_compaction() {
+            Duration::ZERO
+        } else {
+            self.compaction
                 .due
-                .saturating_duration_since(Instant::now()),
+                .saturating_duration_since(Instant::now())
         })
     }
 

@@ -58,9 +58,10 @@ impl Purger {
         let requested = self.purges.borrow().and_then(|purge| purge.upto);
         let purged = requested.map_or(0, |upto| upto + 1);
         let is_low_on_space = self.log.is_low_on_space();
-        let purgeable = match is_low_on_space {
-            true => self.all_flushed(flushed),
-            false => self.purgeable(flushed),
+        let purgeable = if is_low_on_space {
+            self.all_flushed(flushed)
+        } else {
+            self.purgeable(flushed)
         };
         assert!(
             purgeable <= flushed.index + 1,

@@ -70,9 +70,10 @@ impl RaftNode {
                 (&state.membership_state, state.membership_state.effective());
             // At most one membership is uncommitted. If both are at or after `index`, that entry is
             // committed here, and openraft doesn't look at it again.
-            match effective.log_id().is_some_and(|id| id.index >= index) {
-                true => memberships.committed().clone(),
-                false => effective.clone(),
+            if effective.log_id().is_some_and(|id| id.index >= index) {
+                memberships.committed().clone()
+            } else {
+                effective.clone()
             }
         });
         before.await.map_err(|_| MembershipError::Stopped)

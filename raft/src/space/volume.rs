@@ -94,9 +94,10 @@ impl Volume {
         let budget = self.space.now()?;
         let room = if is_wanted { 0 } else { budget.room_for_puts() };
         let tolerated = (room / 4).min(budget.disk.step_bytes);
-        match self.reclaimable(&budget) >= room.max(GAIN_BYTES_MIN) {
-            true => Some((tolerated, FlushPace::Full)),
-            false => (budget.disk.needs_reclaim).then_some((tolerated, FlushPace::Routine)),
+        if self.reclaimable(&budget) >= room.max(GAIN_BYTES_MIN) {
+            Some((tolerated, FlushPace::Full))
+        } else {
+            (budget.disk.needs_reclaim).then_some((tolerated, FlushPace::Routine))
         }
     }
 
@@ -124,9 +125,10 @@ impl Volume {
         self.log.set_limits(log_max, budget.log_share());
         self.space.publish(budget);
         self.reserve = Some(reserve);
-        match budget.is_rewriting || disk.is_compacting {
-            true => self.prepare_work(),
-            false => self.resize_reserve(),
+        if budget.is_rewriting || disk.is_compacting {
+            self.prepare_work()
+        } else {
+            self.resize_reserve()
         }
         Ok(())
     }

@@ -139,9 +139,10 @@ mod tests {
             "notes",
         ];
         for name in others {
-            match name.contains("1.log") || name == "notes" {
-                true => fs::write(dir.join(name), name).unwrap(),
-                false => fs::create_dir_all(dir.join(name)).unwrap(),
+            if name.contains("1.log") || name == "notes" {
+                fs::write(dir.join(name), name).unwrap()
+            } else {
+                fs::create_dir_all(dir.join(name)).unwrap()
             }
         }
         others

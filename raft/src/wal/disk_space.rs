@@ -34,9 +34,10 @@ impl Writer {
 
     /// Fails if another segment would exceed the log's share of the volume.
     pub(super) fn check_share(&self) -> io::Result<()> {
-        match self.would_exceed(|limit| limit.share_bytes) {
-            true => Err(io::Error::other("the store needs the remaining space")),
-            false => Ok(()),
+        if self.would_exceed(|limit| limit.share_bytes) {
+            Err(io::Error::other("the store needs the remaining space"))
+        } else {
+            Ok(())
         }
     }
 

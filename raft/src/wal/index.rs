@@ -137,9 +137,10 @@ impl Index {
         let (mut low, mut high) = (self.base, self.base + self.positions.len() as u64);
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.bytes_since(middle) <= bytes_max {
-                true => high = middle,
-                false => low = middle + 1,
+            if self.bytes_since(middle) <= bytes_max {
+                high = middle
+            } else {
+                low = middle + 1
             }
         }
         low

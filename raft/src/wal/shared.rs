@@ -82,9 +82,10 @@ impl Drop for InlineWriterGuard<'_> {
 impl Inner {
     /// Applies a change of `alone` or `cache_bytes_max`.
     pub(super) fn resize_cache(&mut self) {
-        self.tail.set_cache_bytes_max(match self.alone {
-            true => CACHE_BYTES_ALONE_MAX,
-            false => self.cache_bytes_max,
+        self.tail.set_cache_bytes_max(if self.alone {
+            CACHE_BYTES_ALONE_MAX
+        } else {
+            self.cache_bytes_max
         });
     }
 

@@ -277,9 +277,10 @@ impl LogStore {
         let is_new = self.wal.marks().purged < Some(upto);
         // Don't purge if the log conflicts with an installed snapshot, because openraft has to
         // repair the log in that case.
-        match is_blocked && is_new && self.wal.has_stored(upto) {
-            true => self.wal.purge(upto),
-            false => Ok(()),
+        if is_blocked && is_new && self.wal.has_stored(upto) {
+            self.wal.purge(upto)
+        } else {
+            Ok(())
         }
     }
 

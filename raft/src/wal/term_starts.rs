@@ -55,9 +55,10 @@ impl TermStarts {
             let (mut low, mut earliest) = (first, read(end - 1)?);
             while low < earliest.log_id.index {
                 let entry = read(low.midpoint(earliest.log_id.index))?;
-                match entry.log_id.leader_id == earliest.log_id.leader_id {
-                    true => earliest = entry,
-                    false => low = entry.log_id.index + 1,
+                if entry.log_id.leader_id == earliest.log_id.leader_id {
+                    earliest = entry
+                } else {
+                    low = entry.log_id.index + 1
                 }
             }
             self.record(&earliest);

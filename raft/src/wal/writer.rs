@@ -294,9 +294,10 @@ impl Writer {
             }
             let (bytes, ops) = (&mut batch.bytes[start..], &batch.ops[done..]);
             let write = |active: &mut Active| active.write_fitting(bytes, ops);
-            let places = match switches {
-                true => self.switch(write)?,
-                false => self.write_to_active(write)?,
+            let places = if switches {
+                self.switch(write)?
+            } else {
+                self.write_to_active(write)?
             };
             done += places.len();
             start += places.iter().map(|it| it.2 as usize).sum::<usize>();

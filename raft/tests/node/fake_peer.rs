@@ -43,9 +43,10 @@ pub struct PeerState {
 
 impl Transport for FakePeer {
     fn channel(&self, route: Route) -> Arc<dyn PeerChannel> {
-        match self.0.silent.lock().contains(&route.caller.to) {
-            true => Arc::new(NoTransport),
-            false => Arc::new(self.clone()),
+        if self.0.silent.lock().contains(&route.caller.to) {
+            Arc::new(NoTransport)
+        } else {
+            Arc::new(self.clone())
         }
     }
 }
@@ -86,9 +87,10 @@ impl PeerChannel for FakePeer {
         let parts = self.0.clone();
         let answers = requests.then(move |request| {
             parts.appends.fetch_add(1, Ordering::Relaxed);
-            match parts.is_log_stalled.load(Ordering::Relaxed) {
-                true => Box::pin(std::future::pending()),
-                false => ready(Ok(parts.answer(&request))),
+            if parts.is_log_stalled.load(Ordering::Relaxed) {
+                Box::pin(std::future::pending())
+            } else {
+                ready(Ok(parts.answer(&request)))
             }
         });
         ready(Ok(answers.boxed()))

@@ -72,9 +72,10 @@ impl World {
         self.changed_at = self.now;
         let (net, is_mixed) = (self.net.clone(), self.plan.is_mixed);
         runtime.spawn(async move {
-            let made = match is_mixed {
-                true => node.change_as_etcd(change.clone(), "change".into()).await,
-                false => node.change_membership(change.clone()).await,
+            let made = if is_mixed {
+                node.change_as_etcd(change.clone(), "change".into()).await
+            } else {
+                node.change_membership(change.clone()).await
             };
             net.with(|inner| inner.note(format_args!("{change:?} on {target}: {made:?}")));
         });

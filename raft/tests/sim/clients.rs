@@ -64,13 +64,14 @@ impl Client {
     fn request(&mut self, keys: u64) -> Request {
         self.requests += 1;
         let key = format!("k{}", self.chance.between(0, keys));
-        match self.chance.permille(600) {
-            true => Request::Put {
+        if self.chance.permille(600) {
+            Request::Put {
                 key,
                 value: format!("c{}-{}", self.number, self.requests),
                 id: (self.number as u64 + 1) << 32 | self.requests,
-            },
-            false => Request::Read { key },
+            }
+        } else {
+            Request::Read { key }
         }
     }
 }

@@ -99,9 +99,10 @@ impl World {
             node.is_some_and(|node| node.leadership().borrow().leads)
         };
         let leaders: Vec<u64> = ids.iter().copied().filter(leads).collect();
-        match leaders.is_empty() || self.chance.permille(400) {
-            true => self.chance.pick(&ids),
-            false => self.chance.pick(&leaders),
+        if leaders.is_empty() || self.chance.permille(400) {
+            self.chance.pick(&ids)
+        } else {
+            self.chance.pick(&leaders)
         }
     }
 

@@ -168,9 +168,10 @@ impl Histories {
             }
             Mistake::Force => {
                 let id = self.chance.pick(&all);
-                match self.chance.permille(500) {
-                    true => self.roll_back(id),
-                    false => self.restart(id, SECOND),
+                if self.chance.permille(500) {
+                    self.roll_back(id)
+                } else {
+                    self.restart(id, SECOND)
                 }
                 self.member(id).is_forced = true;
                 self.survivors.extend(all);

@@ -119,12 +119,13 @@ impl Member {
             member_id: id,
             cluster_id: CLUSTER,
         };
-        let bootstrap = match founders.contains(&id) {
-            true => Bootstrap::New {
+        let bootstrap = if founders.contains(&id) {
+            Bootstrap::New {
                 identity,
                 members: founders.iter().copied().map(node_of).collect(),
-            },
-            false => Bootstrap::Join { identity },
+            }
+        } else {
+            Bootstrap::Join { identity }
         };
         Self {
             id,

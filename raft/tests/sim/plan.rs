@@ -83,9 +83,10 @@ impl Plan {
         Self {
             members: chance.pick(&[3, 3, 3, 5, 4]),
             is_mixed: seed.is_multiple_of(4),
-            priorities: match seed.is_multiple_of(3) {
-                true => &[1, -1, 2, 0, 2, 3],
-                false => &[],
+            priorities: if seed.is_multiple_of(3) {
+                &[1, -1, 2, 0, 2, 3]
+            } else {
+                &[]
             },
             has_lease_calls: seed.is_multiple_of(5),
             clients: chance.between(2, 6) as usize,

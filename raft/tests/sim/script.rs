@@ -53,9 +53,10 @@ impl World {
     /// Requires that the current leader keeps its term for `time`.
     pub fn expect_no_change(&mut self, time: u64) -> Checked {
         let before = self.leading().ok_or("there is no leader to keep")?;
-        match self.run_until(time, |world| world.leading() != Some(before))? {
-            true => Err(format!("at {}, {before:?} no longer leads", self.now)),
-            false => Ok(()),
+        if self.run_until(time, |world| world.leading() != Some(before))? {
+            Err(format!("at {}, {before:?} no longer leads", self.now))
+        } else {
+            Ok(())
         }
     }
 

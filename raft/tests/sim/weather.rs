@@ -22,9 +22,10 @@ impl Weather {
     }
 
     pub fn sync_ms(self, member: u64) -> u64 {
-        match self.slow_member.is_none_or(|slow| slow == member) {
-            true => self.sync_ms,
-            false => 0,
+        if self.slow_member.is_none_or(|slow| slow == member) {
+            self.sync_ms
+        } else {
+            0
         }
     }
 
@@ -77,9 +78,10 @@ impl World {
         };
         let (writes, reads) = served(self);
         let both = |world: &Self| served(world).0 > writes && served(world).1 > reads;
-        match self.run_until(30 * SECOND, both)? {
-            true => Ok(()),
-            false => Err(format!("at {}, writes or reads get no answer", self.now)),
+        if self.run_until(30 * SECOND, both)? {
+            Ok(())
+        } else {
+            Err(format!("at {}, writes or reads get no answer", self.now))
         }
     }
 }

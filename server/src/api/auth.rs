@@ -337,9 +337,10 @@ async fn simple_token(
         ..Login::default()
     };
     let is_etcds = services.member.mixed().is_some();
-    match is_etcds {
-        true => login.etcd_letters = token.letters().to_owned(),
-        false => (login.token_digest, login.password_index) = (token.digest(), password_index),
+    if is_etcds {
+        login.etcd_letters = token.letters().to_owned()
+    } else {
+        (login.token_digest, login.password_index) = (token.digest(), password_index)
     }
     let proposed = services
         .proposer

@@ -164,12 +164,13 @@ async fn alarm_checked(
     request: pb::AlarmRequest,
 ) -> Result<pb::AlarmResponse, ApiError> {
     let is_get = request.action == AlarmAction::Get as i32;
-    services
-        .member
-        .check_permission(actor, |rights| match is_get {
-            true => rights.login(),
-            false => rights.admin(),
-        })?;
+    services.member.check_permission(actor, |rights| {
+        if is_get {
+            rights.login()
+        } else {
+            rights.admin()
+        }
+    })?;
     let action = AlarmAction::try_from(request.action).map_err(|_| ApiError::UnknownAlarmAction)?;
     let alarms = match action {
         AlarmAction::Get => {

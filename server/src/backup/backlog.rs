@@ -27,13 +27,14 @@ pub async fn run(context: &Context) {
     while context.plan.archive_every.is_some() && !member.stopping.is_cancelled() {
         observe(context);
         let duty = &context.duty;
-        match duty.is_ours() {
-            true => member
+        if duty.is_ours() {
+            member
                 .metrics
                 .backup
                 .archive_lag
-                .set(context.times.lock().lag_secs()),
-            false => forget(context, duty.backed_up_by_others()),
+                .set(context.times.lock().lag_secs())
+        } else {
+            forget(context, duty.backed_up_by_others())
         }
         let held = reads
             .journal()

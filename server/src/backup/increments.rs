@@ -166,18 +166,20 @@ fn rows(
             data.extend_from_slice(value);
             lengths.push((key.len(), value.len()));
             count += 1;
-            match count < STEP_ROWS {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if count < STEP_ROWS {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         memory.set(data.len() + lengths.len() * ROW_BYTES);
         if memory.bytes() > memory_max {
             // The earlier revisions get an increment of their own.
             drop((data, lengths, memory));
-            return match previous >= first {
-                true => rows(reader, view, first, previous),
-                false => Ok(None),
+            return if previous >= first {
+                rows(reader, view, first, previous)
+            } else {
+                Ok(None)
             };
         }
         if is_full || is_last {

@@ -84,13 +84,12 @@ impl LocationCheck {
                 continue;
             };
             budget = rest;
-            let is_intact = match file.name.is_full() {
-                true => {
-                    repository
-                        .has_sha256(file, &full.description.sha256)
-                        .await?
-                }
-                false => repository.is_intact(file).await?,
+            let is_intact = if file.name.is_full() {
+                repository
+                    .has_sha256(file, &full.description.sha256)
+                    .await?
+            } else {
+                repository.is_intact(file).await?
             };
             if is_intact {
                 self.read_at.insert(file.name, Instant::now());
@@ -116,13 +115,14 @@ pub async fn own_timeline(
     let is_from_elsewhere = timeline.was_taken_at(&own_hosts(&member.config)) == Some(false);
     // etcd members can't store a timeline, so none begins in mixed mode.
     if member.mixed().is_some() {
-        return match is_from_elsewhere
+        return if is_from_elsewhere
             || foreign_file(session, repository, &timeline)
                 .await?
                 .is_some()
         {
-            true => Err(anyhow!(FOREIGN_IN_MIXED_MODE)),
-            false => Ok(timeline),
+            Err(anyhow!(FOREIGN_IN_MIXED_MODE))
+        } else {
+            Ok(timeline)
         };
     }
     // The jump must follow the new timeline, because it could hide the difference.

@@ -245,9 +245,12 @@ impl DutyState {
             answer
                 .filter(|answer| answer.capable && now.duration_since(answer.at) < RESPONSE_AGE_MAX)
         };
-        let is_failing = |id: &u64| match own == Some(*id) {
-            true => self.is_failing(now),
-            false => capable(id).is_some_and(|answer| answer.is_failing),
+        let is_failing = |id: &u64| {
+            if own == Some(*id) {
+                self.is_failing(now)
+            } else {
+                capable(id).is_some_and(|answer| answer.is_failing)
+            }
         };
         let candidates = followers.iter().copied().filter(|id| capable(id).is_some());
         let best = candidates.chain(own).min_by_key(is_failing);

@@ -422,9 +422,10 @@ impl Membership {
 
 /// The leader checks the URLs again, because a forwarded request is input from another process.
 fn check_urls(peer_urls: &[String]) -> Result<(), ApiError> {
-    match peer_urls.is_empty() || peer_urls.iter().any(|url| Url::parse(url).is_err()) {
-        true => Err(ApiError::MemberBadURLs),
-        false => Ok(()),
+    if peer_urls.is_empty() || peer_urls.iter().any(|url| Url::parse(url).is_err()) {
+        Err(ApiError::MemberBadURLs)
+    } else {
+        Ok(())
     }
 }
 

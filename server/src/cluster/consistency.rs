@@ -331,9 +331,10 @@ impl ConsistencyChecker {
             .collect();
         drop(view);
         for member_id in to_raise {
-            let which = match verdict.majority.is_empty() {
-                true => "members differ, and there is no majority to tell which is right",
-                false => "a member differs from the majority",
+            let which = if verdict.majority.is_empty() {
+                "members differ, and there is no majority to tell which is right"
+            } else {
+                "a member differs from the majority"
             };
             tracing::error!(
                 member = format!("{member_id:x}"),

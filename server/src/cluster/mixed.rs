@@ -137,8 +137,9 @@ pub(super) async fn change_at(
 
 fn not_promoted(text: &str) -> ForwardError {
     tracing::warn!(error = text, "the etcd leader did not promote the learner");
-    match text.contains(ApiError::LearnerNotReady.text()) {
-        true => ForwardError::Refused(ApiError::LearnerNotReady),
-        false => ForwardError::OutcomeUnknown,
+    if text.contains(ApiError::LearnerNotReady.text()) {
+        ForwardError::Refused(ApiError::LearnerNotReady)
+    } else {
+        ForwardError::OutcomeUnknown
     }
 }

@@ -28,9 +28,10 @@ const QUIET_FOR: Duration = Duration::from_secs(3);
 /// The fitness that this member reports to the others.
 pub fn own_fitness(member: &Member) -> Fitness {
     let room_bytes = member.node.space().room_bytes();
-    match room_bytes == 0 || member.shedding.is_active() || disk_trouble(member).is_some() {
-        true => Fitness::Unfit,
-        false => Fitness::Fit { room_bytes },
+    if room_bytes == 0 || member.shedding.is_active() || disk_trouble(member).is_some() {
+        Fitness::Unfit
+    } else {
+        Fitness::Fit { room_bytes }
     }
 }
 
@@ -110,9 +111,10 @@ impl Lag {
     /// slow member that could still answer is not. If it sheds, it is behind until it has caught up.
     async fn is_behind(&mut self, member: &Member, is_shedding: bool) -> bool {
         let applied = member.node.status().applied_index;
-        let has_recovered = match is_shedding {
-            true => self.goal.is_some_and(|goal| applied >= goal),
-            false => applied != self.applied,
+        let has_recovered = if is_shedding {
+            self.goal.is_some_and(|goal| applied >= goal)
+        } else {
+            applied != self.applied
         };
         if has_recovered {
             *self = Self::at(applied);

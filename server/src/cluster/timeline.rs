@@ -21,9 +21,10 @@ pub fn at_start(member: &Member, view: &ReadView) -> Vec<Timeline> {
             restored => restored.to_vec(),
         });
     }
-    match member.config.force_new_cluster {
-        true => forced(view, member.identity.cluster_id),
-        false => Vec::new(),
+    if member.config.force_new_cluster {
+        forced(view, member.identity.cluster_id)
+    } else {
+        Vec::new()
     }
 }
 

@@ -32,12 +32,11 @@ impl Translator {
         body: Body,
         connection: &Connection,
     ) -> Result<Response<Body>, Status> {
-        let body = match route.client_streaming {
-            true => {
-                let values = JsonValues::new(body, self.calls.receive_max).on(&connection.account);
-                requests(self.schema.clone(), route.request, values)
-            }
-            false => self.message(route.request, body, connection).await?.into(),
+        let body = if route.client_streaming {
+            let values = JsonValues::new(body, self.calls.receive_max).on(&connection.account);
+            requests(self.schema.clone(), route.request, values)
+        } else {
+            self.message(route.request, body, connection).await?.into()
         };
         let mut answers = self.call(route, headers, body, connection).await;
         let first = match answers.next().await {
@@ -104,9 +103,10 @@ impl Lines {
             let schema = self.schema.clone();
             self.printer = Some(Printer::new(schema, self.answer, answer, Escapes::Html));
         }
-        let chunk_bytes = match self.account.is_short() {
-            true => CHUNK_BYTES,
-            false => LINE_CHUNK_BYTES,
+        let chunk_bytes = if self.account.is_short() {
+            CHUNK_BYTES
+        } else {
+            LINE_CHUNK_BYTES
         };
         let printed = self.printer.as_mut()?.print(&mut part, chunk_bytes);
         if let Ok(true) = printed {

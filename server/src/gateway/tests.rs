@@ -209,9 +209,10 @@ async fn aborted_stream_ends_with_an_error_line() {
         let end = CancellationToken::new();
         let mut calls = calls(&server.services, api::router(&server.services));
         let rpc = Arc::get_mut(&mut calls).unwrap();
-        match loses_leader {
-            true => rpc.member = Arc::new(LosesLeader(end.clone())),
-            false => rpc.stopping = end.clone(),
+        if loses_leader {
+            rpc.member = Arc::new(LosesLeader(end.clone()))
+        } else {
+            rpc.stopping = end.clone()
         }
         let request = Request::post("/v3/watch").header("grpc-metadata-hasleader", "true");
         let request = request.body(r#"{"create_request":{"key":"YQ=="}}"#.into());

@@ -24,13 +24,14 @@ impl Path {
     /// Parses the path of a URI; `None` if it has an invalid percent encoding.
     pub fn of(uri: &Uri) -> Option<Self> {
         let decoded = decode(uri.path())?;
-        let escaped = match uri
+        let escaped = if uri
             .path()
             .bytes()
             .all(|byte| is_safe(byte) || is_allowed(byte))
         {
-            true => uri.path().to_owned(),
-            false => escape(&decoded),
+            uri.path().to_owned()
+        } else {
+            escape(&decoded)
         };
         Some(Self { decoded, escaped })
     }
@@ -104,9 +105,10 @@ impl Path {
         if let Some(query) = query.filter(|query| !query.is_empty()) {
             location.push('?');
             for byte in query.bytes() {
-                match byte.is_ascii() {
-                    true => location.push(char::from(byte)),
-                    false => write!(location, "%{byte:x}").expect(INFALLIBLE),
+                if byte.is_ascii() {
+                    location.push(char::from(byte))
+                } else {
+                    write!(location, "%{byte:x}").expect(INFALLIBLE)
                 }
             }
         }
@@ -155,9 +157,10 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 fn escape(path: &[u8]) -> String {
     let mut escaped = String::with_capacity(path.len());
     for byte in path {
-        match is_safe(*byte) {
-            true => escaped.push(char::from(*byte)),
-            false => write!(escaped, "%{byte:02X}").expect(INFALLIBLE),
+        if is_safe(*byte) {
+            escaped.push(char::from(*byte))
+        } else {
+            write!(escaped, "%{byte:02X}").expect(INFALLIBLE)
         }
     }
     escaped

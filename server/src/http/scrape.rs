@@ -22,9 +22,10 @@ pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) 
     let use_gzip = wants_gzip(&headers);
     let page = move || {
         let text = metrics_page(&services);
-        match use_gzip {
-            true => gzip(&text),
-            false => Ok(text.into_bytes()),
+        if use_gzip {
+            gzip(&text)
+        } else {
+            Ok(text.into_bytes())
         }
     };
     let page = match tokio::task::spawn_blocking(page).await {

@@ -142,9 +142,10 @@ impl Member {
 
     /// The newest feature level to which this member lets the cluster rise.
     pub fn offered_level(&self) -> u32 {
-        match self.config.sternpost_keep_feature_level {
-            true => self.node.reads().view().feature_level(),
-            false => sternpost_storage::feature_level::supported(),
+        if self.config.sternpost_keep_feature_level {
+            self.node.reads().view().feature_level()
+        } else {
+            sternpost_storage::feature_level::supported()
         }
     }
 

@@ -67,9 +67,10 @@ impl Member {
     /// Ends a member whose remover lacks some of its writes. Automatic membership would retire the
     /// data, which may be their only copy.
     pub fn set_removed_with_writes(&self) {
-        match self.config.sternpost_join.is_empty() {
-            true => self.role.set_removed(),
-            false => self.node.endpoint().guard().stop_instead_of_retiring(),
+        if self.config.sternpost_join.is_empty() {
+            self.role.set_removed()
+        } else {
+            self.node.endpoint().guard().stop_instead_of_retiring()
         }
     }
 }

@@ -56,9 +56,10 @@ impl Shedding {
 
     /// Refuses such a call. It must have had no effect yet, because clients repeat it.
     pub fn check(&self) -> Result<(), ApiError> {
-        match self.is_active() {
-            true => Err(ApiError::UseAnotherMember),
-            false => Ok(()),
+        if self.is_active() {
+            Err(ApiError::UseAnotherMember)
+        } else {
+            Ok(())
         }
     }
 

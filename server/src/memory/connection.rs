@@ -208,9 +208,10 @@ impl ConnectionMemory {
         };
         account.reader.register(cx.waker());
         let queued_max = SMALL_MESSAGE_BYTES.max(account.pool.free() / FREE_PER_QUEUED);
-        match self.bytes(Use::Queued) > queued_max {
-            true => Poll::Pending,
-            false => Poll::Ready(()),
+        if self.bytes(Use::Queued) > queued_max {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
         }
     }
 

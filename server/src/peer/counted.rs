@@ -48,9 +48,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for CountedBody<B> {
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            let count = match self.is_response {
-                true => &self.bytes.sent,
-                false => &self.bytes.received,
+            let count = if self.is_response {
+                &self.bytes.sent
+            } else {
+                &self.bytes.received
             };
             count.fetch_add(data.len() as u64, Relaxed);
         }

@@ -45,9 +45,10 @@ impl Host for EtcdHost {
             ttl: left_us / 1_000_000,
             granted_ttl,
             // The asking member checks the client's permissions.
-            keys: match keys {
-                true => leases.keys(id).await?,
-                false => Vec::new(),
+            keys: if keys {
+                leases.keys(id).await?
+            } else {
+                Vec::new()
             },
         }))
     }

@@ -112,9 +112,10 @@ impl Streams {
         }
         let opener = reader.clone();
         // Counting keys at an old revision may be slow.
-        let class = match request.revision > 0 {
-            true => ReadClass::Long,
-            false => ReadClass::Short,
+        let class = if request.revision > 0 {
+            ReadClass::Long
+        } else {
+            ReadClass::Short
         };
         let (principal, flow) = (
             actor.principal(),

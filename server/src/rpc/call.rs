@@ -91,9 +91,10 @@ impl RequestContext {
 }
 
 fn memory_use(method: &Method) -> Use {
-    match method.client_streams {
-        true => Use::Standing,
-        false => Use::Request,
+    if method.client_streams {
+        Use::Standing
+    } else {
+        Use::Request
     }
 }
 
@@ -187,9 +188,10 @@ impl Call {
 
     /// Whether a response of this length has to bypass tonic's buffer.
     pub fn is_large(&self, bytes: usize) -> bool {
-        match self.method.streams {
-            true => bytes > STREAM_MESSAGE_BYTES,
-            false => self.account.needs_reservation(bytes),
+        if self.method.streams {
+            bytes > STREAM_MESSAGE_BYTES
+        } else {
+            self.account.needs_reservation(bytes)
         }
     }
 

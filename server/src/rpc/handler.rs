@@ -65,9 +65,10 @@ where
             .into();
         let bytes = reply.len();
         context.call.record_reply(bytes);
-        Ok(tonic::Response::new(match context.call.is_large(bytes) {
-            true => context.call.put_large(reply),
-            false => reply,
+        Ok(tonic::Response::new(if context.call.is_large(bytes) {
+            context.call.put_large(reply)
+        } else {
+            reply
         }))
     }
 }
@@ -175,9 +176,10 @@ impl<A: Message> Stream for Replies<A> {
             return Poll::Ready(None);
         };
         this.was_large = this.call.is_large(reply.len());
-        Poll::Ready(Some(Ok(match this.was_large {
-            true => this.call.put_large(reply),
-            false => reply,
+        Poll::Ready(Some(Ok(if this.was_large {
+            this.call.put_large(reply)
+        } else {
+            reply
         })))
     }
 }

@@ -31,9 +31,10 @@ impl Backpressure {
     /// Ready if reading may continue after `received` frames.
     pub fn poll_admit(&mut self, received: usize, cx: &mut Context<'_>) -> Poll<()> {
         // h2 writes its queue whenever a read is pending. Unless that had to wait, it is empty now.
-        self.answered = match self.is_paused && !self.is_blocked {
-            true => received,
-            false => self.answered.min(received),
+        self.answered = if self.is_paused && !self.is_blocked {
+            received
+        } else {
+            self.answered.min(received)
         };
         self.is_paused = received - self.answered >= UNANSWERED_MAX;
         if !self.is_paused {

@@ -71,14 +71,13 @@ pub(super) async fn serve(
             let is_http1 = detected?;
             needs_linger = true;
             // Boxed, so that a connection has only the state of its own protocol.
-            match is_http1 {
-                true => Box::pin(http1::serve(socket, served, stops)).await,
-                false => {
-                    let ended = Box::pin(serve_http2(socket, served, limits, stops, streams)).await;
-                    // After a protocol error, there is no response to protect.
-                    needs_linger = ended.is_ok();
-                    ended
-                }
+            if is_http1 {
+                Box::pin(http1::serve(socket, served, stops)).await
+            } else {
+                let ended = Box::pin(serve_http2(socket, served, limits, stops, streams)).await;
+                // After a protocol error, there is no response to protect.
+                needs_linger = ended.is_ok();
+                ended
             }
         });
         executor

@@ -222,9 +222,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for FrameFilter<S> {
                 this.ready = std::mem::take(&mut this.waiting);
                 break;
             }
-            let unchanged = match this.waiting.is_empty() {
-                true => this.unchanged(new),
-                false => 0,
+            let unchanged = if this.waiting.is_empty() {
+                this.unchanged(new)
+            } else {
+                0
             };
             if unchanged < new.len() {
                 this.waiting.extend_from_slice(&new[unchanged..]);

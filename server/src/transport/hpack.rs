@@ -152,9 +152,10 @@ struct Text<'a> {
 
 impl<'a> Text<'a> {
     fn is_authority(&self) -> bool {
-        let name = match self.is_huffman {
-            true => AUTHORITY_HUFFMAN,
-            false => AUTHORITY,
+        let name = if self.is_huffman {
+            AUTHORITY_HUFFMAN
+        } else {
+            AUTHORITY
         };
         self.bytes == name
     }

@@ -121,9 +121,10 @@ impl<'a> EventBatch<'a> {
                 _ => response[response.len() - 1].revision,
             };
             while !response.is_empty() {
-                let count = match form.fragment {
-                    true => count_fitting(response.chunks(1), limits.fragment_bytes),
-                    false => response.len(),
+                let count = if form.fragment {
+                    count_fitting(response.chunks(1), limits.fragment_bytes)
+                } else {
+                    response.len()
                 };
                 let run;
                 (run, response) = response.split_at(count);

@@ -152,9 +152,10 @@ impl LargeRevision {
                     events: 1,
                 }),
             }
-            match bytes > bytes_max {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if bytes > bytes_max {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         })?;
         let encoded = buffer.map(|buffer| Encoded {
@@ -180,9 +181,10 @@ impl LargeRevision {
             let lookups: Vec<_> = hits.map(|event| (&*self.view, event)).collect();
             let mut rest = &lookups[..];
             while !rest.is_empty() {
-                let read = match form.prev_kv {
-                    true => previous::read(rest, self.previous),
-                    false => vec![Encodings::default(); rest.len()],
+                let read = if form.prev_kv {
+                    previous::read(rest, self.previous)
+                } else {
+                    vec![Encodings::default(); rest.len()]
                 };
                 let done;
                 (done, rest) = rest.split_at(read.len());
@@ -312,9 +314,10 @@ impl LargeResponses {
         if let Some(encoded) = built.get(&key).and_then(Weak::upgrade) {
             return Ok(Outcome::Ready(self.payload(revision, &encoded)));
         }
-        let message_bytes = match share.audience.1.fragment {
-            true => self.fragment_bytes,
-            false => usize::MAX,
+        let message_bytes = if share.audience.1.fragment {
+            self.fragment_bytes
+        } else {
+            usize::MAX
         };
         let mut encoded = loop {
             let (source, wanted, pool) = (large.clone(), share.clone(), self.memory.clone());

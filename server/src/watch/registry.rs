@@ -117,9 +117,10 @@ pub struct Form {
 impl Form {
     /// Whether the filters let an event pass.
     pub fn includes(self, event: &Event) -> bool {
-        match event.is_delete() {
-            true => !self.skip_deletes,
-            false => !self.skip_puts,
+        if event.is_delete() {
+            !self.skip_deletes
+        } else {
+            !self.skip_puts
         }
     }
 }

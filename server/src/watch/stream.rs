@@ -123,9 +123,10 @@ impl<R> WatchStream<R> {
                 if created && create.progress_notify {
                     self.ticker.start();
                 }
-                let code = match created {
-                    true => Code::Ok,
-                    false => refusal.map_or(Code::InvalidArgument, ApiError::code),
+                let code = if created {
+                    Code::Ok
+                } else {
+                    refusal.map_or(Code::InvalidArgument, ApiError::code)
                 };
                 self.actor.audit(|| describe_watch(&create), code);
             }

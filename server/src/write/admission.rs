@@ -232,9 +232,10 @@ impl Ticket<'_> {
 
     /// Makes a large response hold its memory until it is sent.
     pub fn reply<M: Message>(self, actor: &Actor, answer: M) -> Reply<M> {
-        match actor.account().needs_reservation(answer.encoded_len()) {
-            true => self.reply_with(actor, encode_in_buffers(&answer)),
-            false => Reply::Message(answer),
+        if actor.account().needs_reservation(answer.encoded_len()) {
+            self.reply_with(actor, encode_in_buffers(&answer))
+        } else {
+            Reply::Message(answer)
         }
     }
 

@@ -65,9 +65,12 @@ impl Quota {
         let leads = member.leadership.leading_term().is_some();
         let alarms = view.alarms().iter();
         let full = alarms.filter(|alarm| alarm.alarm() == AlarmType::Nospace);
-        let is_clearable = |id: &u64| match *id == own {
-            true => has_free_quota(member.node.reads().sizes().db_bytes, self.limit()),
-            false => leads && view.is_removed_member(MemberId(*id)),
+        let is_clearable = |id: &u64| {
+            if *id == own {
+                has_free_quota(member.node.reads().sizes().db_bytes, self.limit())
+            } else {
+                leads && view.is_removed_member(MemberId(*id))
+            }
         };
         full.map(|alarm| alarm.member_id)
             .filter(is_clearable)

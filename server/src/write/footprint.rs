@@ -48,11 +48,11 @@ impl Footprint {
     }
 
     fn add(&mut self, request: &pb::DeleteRangeRequest) {
-        match request.range_end.is_empty() {
-            true => self.key_bytes += key_deletion_bytes(request.key.len()),
-            false => self
-                .ranges
-                .push((request.key.clone(), request.range_end.clone())),
+        if request.range_end.is_empty() {
+            self.key_bytes += key_deletion_bytes(request.key.len())
+        } else {
+            self.ranges
+                .push((request.key.clone(), request.range_end.clone()))
         }
     }
 
@@ -109,16 +109,18 @@ impl Quota {
         footprint: Footprint,
     ) -> Result<Option<Admitted<'_>>, ApiError> {
         let space = self.proposer.member.node.space();
-        let deletions_fit = match footprint.ranges.is_empty() {
-            true => footprint.key_bytes == 0 || space.fits(Growth::Deletion(footprint.key_bytes)),
-            false => space.fits_any_deletion(),
+        let deletions_fit = if footprint.ranges.is_empty() {
+            footprint.key_bytes == 0 || space.fits(Growth::Deletion(footprint.key_bytes))
+        } else {
+            space.fits_any_deletion()
         };
-        match deletions_fit && footprint.copied.is_empty() {
-            true => Ok(None),
+        if deletions_fit && footprint.copied.is_empty() {
+            Ok(None)
+        } else {
             // Boxed, so that this rare case doesn't enlarge the future of every request.
-            false => Box::pin(self.measure_and_wait(reader, footprint))
+            Box::pin(self.measure_and_wait(reader, footprint))
                 .await
-                .map(Some),
+                .map(Some)
         }
     }
 

@@ -196,10 +196,11 @@ impl Proposer {
         // A command that is rejected before this point doesn't count as a proposal.
         let proposed = command.map(|(kind, command)| {
             let pending = Pending::new(&self.member, kind);
-            let proposal = match self.member.leadership.has_leader() && !self.must_jump(kind) {
-                true => Ok(self.member.node.propose_prepared(command, guard)),
+            let proposal = if self.member.leadership.has_leader() && !self.must_jump(kind) {
+                Ok(self.member.node.propose_prepared(command, guard))
+            } else {
                 // Boxed, so that this rare case doesn't enlarge the future of every request.
-                false => Err(Box::new((command, guard))),
+                Err(Box::new((command, guard)))
             };
             (pending, proposal)
         });

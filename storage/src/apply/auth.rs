@@ -237,11 +237,12 @@ impl Edit<'_, '_> {
     /// sets. The hash is empty for a user without a password.
     fn with_password(&self, no_password: bool, hash: &[u8]) -> UserRecord {
         UserRecord {
-            password_hash: match no_password {
-                true => Bytes::new(),
+            password_hash: if no_password {
+                Bytes::new()
+            } else {
                 // Copy the hash. It may be a slice of a larger buffer, which a clone would keep
                 // alive.
-                false => Bytes::copy_from_slice(hash),
+                Bytes::copy_from_slice(hash)
             },
             password_index: self.index,
             ..UserRecord::default()

@@ -18,9 +18,12 @@ use sternpost_proto::{
 pub(super) fn change(txn: &mut WriteTxn<'_>, change: &LimitChange) -> Result<Response, ReadError> {
     let mut rules = txn.cluster().limits.rules().to_vec();
     let has_layers = txn.cluster().feature_level() >= LAYERED_RULES;
-    let order = |one: &LimitRule, other: &LimitRule| match has_layers {
-        true => identity(one).cmp(&identity(other)),
-        false => subject(one).cmp(&subject(other)),
+    let order = |one: &LimitRule, other: &LimitRule| {
+        if has_layers {
+            identity(one).cmp(&identity(other))
+        } else {
+            subject(one).cmp(&subject(other))
+        }
     };
     rules.retain(|rule| {
         let is_removed = change.removed.iter().any(|it| order(it, rule).is_eq());

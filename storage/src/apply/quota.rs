@@ -46,9 +46,10 @@ pub(super) fn has_any(txn: &WriteTxn<'_>) -> bool {
 
 /// The bytes that a transaction may add to existing keys of a full prefix, at most.
 pub(super) fn allowance(txn: &WriteTxn<'_>, request: &TxnRequest) -> u64 {
-    match txn.cluster().feature_level() >= UPDATES_PASS_QUOTAS && !request.compare.is_empty() {
-        true => UPDATE_BYTES_MAX,
-        false => 0,
+    if txn.cluster().feature_level() >= UPDATES_PASS_QUOTAS && !request.compare.is_empty() {
+        UPDATE_BYTES_MAX
+    } else {
+        0
     }
 }
 

@@ -52,9 +52,10 @@ impl<'a> Rights<'a> {
     /// lease, or reading members, status or alarms. Must also be called before
     /// [`Self::write_lease`] and [`Self::read_lease`].
     pub fn login(&self) -> Result<(), Rejection> {
-        match self.auth.is_enabled() && self.caller.revision == 0 {
-            true => Err(Rejection::UserEmpty),
-            false => Ok(()),
+        if self.auth.is_enabled() && self.caller.revision == 0 {
+            Err(Rejection::UserEmpty)
+        } else {
+            Ok(())
         }
     }
 
@@ -96,9 +97,10 @@ impl<'a> Rights<'a> {
     /// previous values are requested.
     pub fn delete_range(&self, request: &pb::DeleteRangeRequest) -> Result<(), Rejection> {
         self.keys(Type::Write, &request.key, &request.range_end)?;
-        match request.prev_kv {
-            true => self.keys(Type::Read, &request.key, &request.range_end),
-            false => Ok(()),
+        if request.prev_kv {
+            self.keys(Type::Read, &request.key, &request.range_end)
+        } else {
+            Ok(())
         }
     }
 

@@ -120,12 +120,13 @@ fn masked(crc: u32) -> [u8; 4] {
 }
 
 fn require(is_intact: bool, part: &str, offset: u64) -> io::Result<()> {
-    match is_intact {
-        true => Ok(()),
-        false => Err(io::Error::new(
+    if is_intact {
+        Ok(())
+    } else {
+        Err(io::Error::new(
             ErrorKind::InvalidData,
             format!("the {part} at offset {offset} is damaged"),
-        )),
+        ))
     }
 }
 

@@ -26,9 +26,10 @@ fn stored(store: &Path) -> Option<Compression> {
         Some((number, entry.path()))
     });
     let options = fs::read_to_string(numbered.max()?.1).ok()?;
-    Some(match options.contains("bottommost_compression=kZSTD") {
-        true => Compression::Zstd,
-        false => Compression::Lz4,
+    Some(if options.contains("bottommost_compression=kZSTD") {
+        Compression::Zstd
+    } else {
+        Compression::Lz4
     })
 }
 

@@ -26,9 +26,10 @@ unsafe extern "C" {
 /// unless the key is long.
 pub extern "C" fn long_key_cost(key_bytes: usize) -> u64 {
     let bytes = key_bytes as u64;
-    match key_bytes > SHORT_KEY_BYTES_MAX {
-        true => 2 * bytes * bytes.min(KEY_BYTES_PER_FILE) / KEY_BYTES_PER_FILE,
-        false => 0,
+    if key_bytes > SHORT_KEY_BYTES_MAX {
+        2 * bytes * bytes.min(KEY_BYTES_PER_FILE) / KEY_BYTES_PER_FILE
+    } else {
+        0
     }
 }
 

@@ -73,9 +73,10 @@ fn with_path(store: &Path, text: String) -> String {
         return text;
     }
     // RocksDB never says which blob file contains a damaged value.
-    let file = match text.contains("Blob") || text.contains("blob") {
-        true => "a .blob file of ",
-        false => "",
+    let file = if text.contains("Blob") || text.contains("blob") {
+        "a .blob file of "
+    } else {
+        ""
     };
     format!("{}, in {file}{place}", text.trim_end_matches(['.', ' ']))
 }

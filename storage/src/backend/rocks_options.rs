@@ -256,9 +256,10 @@ fn table(family: Family) -> BlockBasedOptions {
     // A flushed file stays pinned when it moves to another level. So only the history is pinned, whose
     // indexes are small whatever the users' keys are.
     let is_pinned = family == Family::Log;
-    table.set_top_level_index_pinning_tier(match is_pinned {
-        true => BlockBasedTablePinningTier::FlushAndSimilar,
-        false => BlockBasedTablePinningTier::None,
+    table.set_top_level_index_pinning_tier(if is_pinned {
+        BlockBasedTablePinningTier::FlushAndSimilar
+    } else {
+        BlockBasedTablePinningTier::None
     });
     table.set_pin_l0_filter_and_index_blocks_in_cache(is_pinned);
     // Only `cur` gets a filter, because lookups of missing keys are rare in the other families.

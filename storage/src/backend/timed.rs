@@ -62,9 +62,10 @@ impl Read for Timed<'_> {
         let begun = Instant::now();
         self.read.get_referenced(key, &mut |row| {
             let score = self.score.load(Ordering::Relaxed);
-            let score = match begun.elapsed() < SLOW_LOOKUP {
-                true => score.saturating_sub(1),
-                false => score + SLOW_SCORE,
+            let score = if begun.elapsed() < SLOW_LOOKUP {
+                score.saturating_sub(1)
+            } else {
+                score + SLOW_SCORE
             };
             self.score.store(score, Ordering::Relaxed);
             found(row);

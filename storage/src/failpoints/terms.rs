@@ -79,10 +79,11 @@ fn millis(text: &str) -> Result<u64, String> {
         total += number * factor;
         rest = after;
     }
-    match text.is_empty() || total > SLEEP_MAX_MS {
-        true => Err(invalid() + ", up to an hour"),
+    if text.is_empty() || total > SLEEP_MAX_MS {
+        Err(invalid() + ", up to an hour")
+    } else {
         // The cast is safe: the value is not negative, and is at most an hour.
-        false => Ok(total.round() as u64),
+        Ok(total.round() as u64)
     }
 }
 

@@ -222,9 +222,10 @@ impl Hasher {
     /// The hash of both parts, after all rows have been read.
     fn combined(&self) -> u32 {
         let has_keys = self.survivors + self.live_change != 0;
-        let sum = match has_keys {
-            true => self.sum,
-            false => self.sum_unskipped,
+        let sum = if has_keys {
+            self.sum
+        } else {
+            self.sum_unskipped
         };
         crc32c::crc32c_combine(sum, self.window_sum, self.window_bytes)
     }

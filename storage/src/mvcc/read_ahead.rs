@@ -68,9 +68,10 @@ fn fetch(
             log_keys.push(rows::log_key(version.header.modified));
         }
         seen += 1;
-        Ok(match seen < keys_max {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
+        Ok(if seen < keys_max {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
         })
     })?;
     if seen >= KEYS_MIN && !source.read.has_skipped_rows() {

@@ -41,9 +41,10 @@ pub(crate) fn walk(
     let until = until.as_deref();
     let currents = CurrentScan::new(read, counts, from, until)?;
     let versions = VersionScan::new(read, from, until)?;
-    match counts.is_none_or(|counts| counts.may_have_lost_keys(from, until, revision)) {
-        true => walk_all_keys(read, currents, versions, revision, values, visit),
-        false => walk_live_keys(read, currents, versions, revision, values, visit),
+    if counts.is_none_or(|counts| counts.may_have_lost_keys(from, until, revision)) {
+        walk_all_keys(read, currents, versions, revision, values, visit)
+    } else {
+        walk_live_keys(read, currents, versions, revision, values, visit)
     }
 }
 
@@ -309,9 +310,10 @@ impl<'a> VersionScan<'a> {
     /// first.
     fn pass_newer(&mut self, revision: i64) -> Result<(), Fault> {
         let kind = usize::from(revision == 0);
-        let mut steps_left = match std::mem::take(&mut self.was_far[kind]) {
-            true => 1,
-            false => STEPS_MAX,
+        let mut steps_left = if std::mem::take(&mut self.was_far[kind]) {
+            1
+        } else {
+            STEPS_MAX
         };
         self.seek.clear();
         rows::put_ver_seek(&mut self.seek, &self.user_key, revision);

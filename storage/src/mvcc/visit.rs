@@ -63,9 +63,6 @@ pub(crate) enum Values {
 
 impl Values {
     pub(crate) fn wanted(wanted: bool) -> Self {
-        match wanted {
-            true => Self::Load,
-            false => Self::Skip,
-        }
+        if wanted { Self::Load } else { Self::Skip }
     }
 }

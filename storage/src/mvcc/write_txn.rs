@@ -101,9 +101,10 @@ impl<'w> WriteTxn<'w> {
         current::walk(written, Some(counts), span, Values::Skip, &mut |version| {
             keys.push(Bytes::copy_from_slice(version.key));
             bytes += version.key.len();
-            Ok(match bytes <= self.writer.spill_bytes {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            Ok(if bytes <= self.writer.spill_bytes {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             })
         })?;
         self.prefetched = (bytes <= self.writer.spill_bytes).then(|| PrefetchedKeys {

@@ -57,9 +57,10 @@ impl ReadView {
         let bounded = self.with_budget(NEXT_CHANGE_BUDGET);
         let (source, span) = (bounded.source(), KeySpan::new(key, range_end));
         let first = versions::first_change(source.read, source.counts, span, from);
-        match bounded.budget_exceeded() {
-            true => Ok(from),
-            false => Ok(first?.unwrap_or(self.revision())),
+        if bounded.budget_exceeded() {
+            Ok(from)
+        } else {
+            Ok(first?.unwrap_or(self.revision()))
         }
     }
 

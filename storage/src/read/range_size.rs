@@ -63,9 +63,10 @@ impl Sink for Sizes {
     }
 
     fn proceed(&mut self, _sorting_bytes: usize) -> ControlFlow<()> {
-        match self.bytes > self.bytes_max {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        if self.bytes > self.bytes_max {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
     }
 }

@@ -31,9 +31,10 @@ pub(crate) enum CurrentValue<'a> {
 impl<'a> CurrentValue<'a> {
     /// Decides where a new value is stored.
     pub(crate) fn of(value: &'a [u8]) -> Self {
-        match value.len() < LOG_ONLY_BYTES {
-            true => Self::Inline(value),
-            false => Self::InLog,
+        if value.len() < LOG_ONLY_BYTES {
+            Self::Inline(value)
+        } else {
+            Self::InLog
         }
     }
 }

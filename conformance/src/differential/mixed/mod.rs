@@ -96,10 +96,10 @@ impl Run {
         loop {
             let op = self.generator.draw();
             let caller = self.generator.caller(&op);
-            let nth = match self.drops_ranges && (may_split_etcd(&op, &caller) || crashes_etcd(&op))
-            {
-                true => OURS,
-                false => self.rng.random_range(0..MEMBERS),
+            let nth = if self.drops_ranges && (may_split_etcd(&op, &caller) || crashes_etcd(&op)) {
+                OURS
+            } else {
+                self.rng.random_range(0..MEMBERS)
             };
             let Some(reply) = send(self.callers[nth].client(&caller), &op).await else {
                 continue;

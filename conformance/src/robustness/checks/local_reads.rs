@@ -35,9 +35,12 @@ pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
 /// The result that a read of `key` must return when the store contains `keys`.
 pub(super) fn rows(keys: &Keys, key: &str, prefix: bool) -> Vec<Row> {
     let from_key = keys.range(key.as_bytes().to_vec()..).map(|(_, kv)| kv);
-    let meant = from_key.take_while(|kv| match prefix {
-        true => kv.key.starts_with(key.as_bytes()),
-        false => kv.key == key.as_bytes(),
+    let meant = from_key.take_while(|kv| {
+        if prefix {
+            kv.key.starts_with(key.as_bytes())
+        } else {
+            kv.key == key.as_bytes()
+        }
     });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     meant

@@ -58,9 +58,10 @@ impl Release {
             .collect();
         // Two clusters can't detect each other while they are cut off.
         let is_cut = self.faults.iter().any(|it| *it != Fault::ApiServerDown);
-        match is_cut && self.volumes.majority_is_lost() {
-            true => ready.chunks(1).all(|pod| self.are_one_cluster(pod)),
-            false => self.are_one_cluster(&ready),
+        if is_cut && self.volumes.majority_is_lost() {
+            ready.chunks(1).all(|pod| self.are_one_cluster(pod))
+        } else {
+            self.are_one_cluster(&ready)
         }
     }
 

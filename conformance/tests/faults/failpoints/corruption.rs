@@ -49,13 +49,12 @@ async fn wait_for_corrupt_alarm(cluster: &Cluster, id: u64) {
     let begun = Instant::now();
     wait::until("the alarm CORRUPT", DETECTION_TIMEOUT, || {
         let listed = command(cluster, &["alarm", "list"]);
-        match listed.contains("CORRUPT") {
-            true => {
-                assert!(listed.contains(&expected), "{listed}");
-                assert_eq!(listed.matches("memberID").count(), 1, "{listed}");
-                Some(())
-            }
-            false => None,
+        if listed.contains("CORRUPT") {
+            assert!(listed.contains(&expected), "{listed}");
+            assert_eq!(listed.matches("memberID").count(), 1, "{listed}");
+            Some(())
+        } else {
+            None
         }
     });
     println!("named after {:?}", begun.elapsed());

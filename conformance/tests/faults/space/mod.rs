@@ -108,9 +108,10 @@ async fn a_member_starts_on_a_full_volume_and_resumes_with_little_space() {
         .start();
     put_random(&mut target.client().await, 0).await;
     for is_killed in [true, false] {
-        match is_killed {
-            true => target.kill(),
-            false => assert!(target.stop().code().is_none_or(|code| code == 0)),
+        if is_killed {
+            target.kill()
+        } else {
+            assert!(target.stop().code().is_none_or(|code| code == 0))
         }
         space.fill();
         target.restart();

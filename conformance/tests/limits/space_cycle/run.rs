@@ -117,9 +117,10 @@ impl Run {
                     Ok(answer) if answer.succeeded => answer.header.expect("it has one").revision,
                     _ => self.mod_revision(&load::first_key(&txn)).await,
                 };
-                match revision > before {
-                    true => applied.push((revision, txn)),
-                    false => txns.push(txn),
+                if revision > before {
+                    applied.push((revision, txn))
+                } else {
+                    txns.push(txn)
                 }
             }
         }
@@ -237,12 +238,11 @@ impl Run {
             };
             assert!(progressed.elapsed() < LIMIT, "{status}");
             self.fail_over(&status);
-            let middle = match is_no_space(&status) {
-                true => {
-                    self.compact(true).await;
-                    self.middle_key(&key, &range_end).await
-                }
-                false => None,
+            let middle = if is_no_space(&status) {
+                self.compact(true).await;
+                self.middle_key(&key, &range_end).await
+            } else {
+                None
             };
             match middle {
                 Some(middle) => ranges.extend([(middle.clone(), range_end), (key, middle)]),

@@ -175,9 +175,10 @@ impl Run {
         self.compact(true).await;
         let mut stuck = 0;
         for nth in 0..self.cluster.size() {
-            match self.catches_up_on_a_full_volume(nth).await {
-                true => self.defragment(nth).await,
-                false => stuck += 1,
+            if self.catches_up_on_a_full_volume(nth).await {
+                self.defragment(nth).await
+            } else {
+                stuck += 1
             }
         }
         assert!(2 * stuck < self.cluster.size(), "{stuck} members are stuck");

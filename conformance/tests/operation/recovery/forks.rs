@@ -242,9 +242,12 @@ impl Table {
         ];
         for forms in pairs.into_iter().take(size(3, pairs.len())) {
             let paths = [forms[0].path(older), forms[1].path(newer)];
-            let flagged = paths.clone().map(|path| match path.ends_with(".backups") {
-                true => format!("--backup-url {path}"),
-                false => path,
+            let flagged = paths.clone().map(|path| {
+                if path.ends_with(".backups") {
+                    format!("--backup-url {path}")
+                } else {
+                    path
+                }
             });
             for line in [
                 format!("sternpost check {}", flagged.join(" ")),

@@ -75,9 +75,10 @@ impl Site {
                         _ => self.hosts.put_volume(nth, &self.hosts.path(place[0])),
                     }
                     started.push(nth);
-                    match is_restored {
-                        true => self.start_among(nth, "existing", &started),
-                        false => self.start(nth, "existing"),
+                    if is_restored {
+                        self.start_among(nth, "existing", &started)
+                    } else {
+                        self.start(nth, "existing")
                     }
                     // `member add` has printed the list, which holds only until the next addition.
                     if is_restored && !self.joins {

@@ -96,9 +96,10 @@ impl Round<'_> {
             self.site
                 .etcdctl(self.running[0], &format!("compact {revision}"));
         }
-        match self.random.random_ratio(1, 4) && !is_mixed {
-            true => self.fork(),
-            false => self.fail(),
+        if self.random.random_ratio(1, 4) && !is_mixed {
+            self.fork()
+        } else {
+            self.fail()
         }
         self.recover()
     }

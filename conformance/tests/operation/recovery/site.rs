@@ -72,9 +72,10 @@ impl Site {
     pub fn start_among(&mut self, nth: usize, state: &str, hosts: &[usize]) {
         let url = |nth| self.hosts.peer_urls(nth..nth + 1);
         let peers = Vec::from_iter(hosts.iter().map(|it| format!("m{it}={}", url(*it))));
-        let mut own = match self.joins {
-            true => self.hosts.join(self.members.clone()),
-            false => vec![
+        let mut own = if self.joins {
+            self.hosts.join(self.members.clone())
+        } else {
+            vec![
                 format!("--initial-cluster={}", peers.join(",")),
                 format!("--initial-cluster-state={state}"),
                 format!("--initial-advertise-peer-urls={}", url(nth)),
@@ -82,7 +83,7 @@ impl Site {
                     "--advertise-client-urls=http://{}",
                     self.hosts.endpoint(nth)
                 ),
-            ],
+            ]
         };
         let log_dir = format!("--wal-dir={}/log", self.hosts.volume(nth));
         own.extend(self.has_log_dirs.then_some(log_dir));

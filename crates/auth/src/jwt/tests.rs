@@ -120,9 +120,10 @@ fn every_method_signs_and_verifies_with_every_key_format() {
         let signers: Vec<Jwt> = signers.map(|jwt| jwt.unwrap()).collect();
         for signer in &signers {
             let token = signer.sign("ann", 7, b"hash").unwrap();
-            let reader = match method.starts_with("HS") {
-                true => load(method, &private[0], &none()),
-                false => load(method, &none(), &public),
+            let reader = if method.starts_with("HS") {
+                load(method, &private[0], &none())
+            } else {
+                load(method, &none(), &public)
             };
             let reader = reader.unwrap();
             for reader in signers.iter().chain([&reader]) {

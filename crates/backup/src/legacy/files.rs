@@ -14,9 +14,10 @@ pub struct Files {
 impl Files {
     /// Adds a file. Full backups must be added in the order of their times.
     pub fn add(&mut self, file: Backup) {
-        match file.name.is_full() {
-            true => self.fulls.push(file),
-            false => self.increments.push(file),
+        if file.name.is_full() {
+            self.fulls.push(file)
+        } else {
+            self.increments.push(file)
         }
     }
 
@@ -104,9 +105,10 @@ impl Timeline {
 
     /// The full backup from which the newest state is restored.
     pub(crate) fn newest_base(&self) -> Option<&Backup> {
-        match self.ends_in_format_1() {
-            true => self.legacy.fulls.last(),
-            false => self.fulls.last().map(|it| &it.backup),
+        if self.ends_in_format_1() {
+            self.legacy.fulls.last()
+        } else {
+            self.fulls.last().map(|it| &it.backup)
         }
     }
 

@@ -83,9 +83,10 @@ impl Repository {
     /// Deletes a backup or an increment. The metadata file is deleted first, so an interrupted
     /// deletion leaves an incomplete backup.
     pub async fn delete(&self, file: &Backup) -> anyhow::Result<()> {
-        let suffixes: &[&str] = match file.name.is_full() {
-            true => &[DESCRIPTION, "", UPLOAD_RECORD],
-            false => &[""],
+        let suffixes: &[&str] = if file.name.is_full() {
+            &[DESCRIPTION, "", UPLOAD_RECORD]
+        } else {
+            &[""]
         };
         for suffix in suffixes {
             let name = format!("{}{suffix}", file.name);

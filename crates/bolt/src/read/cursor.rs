@@ -61,9 +61,10 @@ impl<'r> Cursor<'r> {
         }
         self.last.clear();
         self.last.extend_from_slice(element.key);
-        let value = match element.is_bucket {
-            true => Value::Bucket(leaf.bucket(element.value)?),
-            false => Value::Bytes(element.value),
+        let value = if element.is_bucket {
+            Value::Bucket(leaf.bucket(element.value)?)
+        } else {
+            Value::Bytes(element.value)
         };
         Ok(Some(Row {
             key: element.key,

@@ -142,9 +142,12 @@ impl Node {
 
     /// The total length of all keys and values.
     fn data_bytes(&self) -> u64 {
-        let bytes = |element| match self.is_leaf {
-            true => u64::from(self.number(element, 8)) + u64::from(self.number(element, 12)),
-            false => u64::from(self.number(element, 4)),
+        let bytes = |element| {
+            if self.is_leaf {
+                u64::from(self.number(element, 8)) + u64::from(self.number(element, 12))
+            } else {
+                u64::from(self.number(element, 4))
+            }
         };
         (0..self.count).map(bytes).sum()
     }

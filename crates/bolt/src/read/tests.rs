@@ -85,11 +85,12 @@ proptest! {
     ) {
         let mut file = written(&buckets);
         for (place, byte) in damage {
-            let place = match structure {
-                // Damages page headers and the first elements.
-                true => place.index(file.len() / 4096) * 4096 + usize::from(byte % 80),
-                false => place.index(file.len()),
-            };
+            let place = if structure {
+// Damages page headers and the first elements.
+place.index(file.len() / 4096) * 4096 + usize::from(byte % 80)
+} else {
+place.index(file.len())
+};
             file[place] ^= byte.max(1);
         }
         if let Some(cut) = cut {

@@ -241,14 +241,16 @@ fn file_name(key: &[u8]) -> String {
     let mut name = String::new();
     for (index, byte) in key.iter().enumerate() {
         let is_plain = byte.is_ascii_alphanumeric() || b"-_".contains(byte);
-        match is_plain || *byte == b'.' && index > 0 {
-            true => name.push(char::from(*byte)),
-            false => name += &format!("%{byte:02X}"),
+        if is_plain || *byte == b'.' && index > 0 {
+            name.push(char::from(*byte))
+        } else {
+            name += &format!("%{byte:02X}")
         }
     }
-    match name.is_empty() {
-        true => "%".to_owned(),
-        false => name,
+    if name.is_empty() {
+        "%".to_owned()
+    } else {
+        name
     }
 }
 

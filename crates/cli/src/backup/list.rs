@@ -76,9 +76,10 @@ fn standing(catalog: &Catalog, timeline: &Timeline, has_rollback: bool) -> Strin
         (true, 1) => "current: the default of a restore",
         (true, _) => "current, like another timeline: a restore needs --timeline",
     };
-    match timeline.is_written(Utc::now()) {
-        true => format!("{role}; written in the last two minutes"),
-        false => role.to_owned(),
+    if timeline.is_written(Utc::now()) {
+        format!("{role}; written in the last two minutes")
+    } else {
+        role.to_owned()
     }
 }
 

@@ -188,9 +188,12 @@ fn download(source: &Backups, full: &Backup) -> Result<Base, FetchError> {
     let path = scratch.path().join("snapshot");
     let mut received = progress("downloading", full.bytes);
     runtime.block_on(repository.fetch(full, &path, &mut |bytes| received.reach(bytes)))?;
-    let file = open_checked(&path, full).map_err(|error| match error.is::<NoSpace>() {
-        true => FetchError::Local(error.to_string()),
-        false => FetchError::Damaged(error.to_string()),
+    let file = open_checked(&path, full).map_err(|error| {
+        if error.is::<NoSpace>() {
+            FetchError::Local(error.to_string())
+        } else {
+            FetchError::Damaged(error.to_string())
+        }
     })?;
     Ok(Base {
         backup: full.clone(),
@@ -205,9 +208,10 @@ fn open_checked(path: &Path, full: &Backup) -> anyhow::Result<File> {
     let file = File::open(path)?;
     file.check()?;
     let point = snapshot::origin(&file)?.map(|origin| origin.point);
-    match full.name.restore_point().is_none() || point == Some(full.name.point()) {
-        true => Ok(file),
-        false => Err(anyhow!("damaged: its content doesn't match its name")),
+    if full.name.restore_point().is_none() || point == Some(full.name.point()) {
+        Ok(file)
+    } else {
+        Err(anyhow!("damaged: its content doesn't match its name"))
     }
 }
 

@@ -100,13 +100,14 @@ impl Doctor {
             return Err(Failure::Work(errors.collect::<Vec<_>>().join("; ")));
         }
         // A local backup directory may be intended, and must not fail the scripts of such a site.
-        match diagnosis
+        if diagnosis
             .findings
             .iter()
             .all(|it| it.check == "backup-location")
         {
-            true => Ok(text),
-            false => Err(Failure::Findings(text)),
+            Ok(text)
+        } else {
+            Err(Failure::Findings(text))
         }
     }
 
@@ -114,9 +115,10 @@ impl Doctor {
         let cluster = self.connection.open()?;
         let mut survey = Survey::new(&cluster);
         survey.ask_endpoints().await;
-        match self.cluster || self.ready_to_switch {
-            true => survey.ask_other_members().await,
-            false => survey.skip_other_members(),
+        if self.cluster || self.ready_to_switch {
+            survey.ask_other_members().await
+        } else {
+            survey.skip_other_members()
         }
         let mut diagnosis = survey.finish();
         compare::merge(&mut diagnosis);

@@ -32,9 +32,10 @@ const UNKNOWN_LEADER: u64 = u64::MAX;
 /// Checks a member by etcd's API and its metrics.
 pub async fn by_api(endpoint: &Endpoint<'_>) -> Result<CheckedMember, RemoteError> {
     let first = endpoint.status().await?;
-    let members = match first.is_learner {
-        true => Vec::new(),
-        false => endpoint.members().await?.members,
+    let members = if first.is_learner {
+        Vec::new()
+    } else {
+        endpoint.members().await?.members
     };
     let before = with_status(observe(endpoint).await, &first, &members);
     tokio::time::sleep(OBSERVATION_PERIOD).await;
@@ -83,9 +84,10 @@ async fn check(
         mut report,
         metrics,
     } = now;
-    let certificate = match is_etcd {
-        true => endpoint.certificate_expires().await,
-        false => None,
+    let certificate = if is_etcd {
+        endpoint.certificate_expires().await
+    } else {
+        None
     };
     let certificate = certificate.map(|ends| Expiry::served(&name, ends));
     findings.extend(certificate.as_ref().and_then(Expiry::finding));

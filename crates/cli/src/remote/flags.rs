@@ -154,11 +154,12 @@ impl ClusterFlags {
             return Ok((urls, None));
         }
         urls.retain(|url| url.starts_with("https://"));
-        match urls.is_empty() {
-            true => Err(anyhow!(
+        if urls.is_empty() {
+            Err(anyhow!(
                 "--insecure-discovery=false: {domain} has no _etcd-client-ssl records"
-            )),
-            false => Ok((urls, Some(domain))),
+            ))
+        } else {
+            Ok((urls, Some(domain)))
         }
     }
 }

@@ -62,9 +62,10 @@ impl Endpoint<'_> {
 
     /// The state and findings of a Sternpost member.
     pub async fn report(&self, request: ReportRequest) -> Result<ReportResponse, RemoteError> {
-        let limit = match request.recount {
-            true => SCAN_TIMEOUT,
-            false => self.cluster.command_timeout + DIAGNOSIS_TIME,
+        let limit = if request.recount {
+            SCAN_TIMEOUT
+        } else {
+            self.cluster.command_timeout + DIAGNOSIS_TIME
         };
         self.call(limit, request, async |channel, request| {
             InspectClient::new(channel).report(request).await

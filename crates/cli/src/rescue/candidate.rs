@@ -98,13 +98,15 @@ impl Candidate {
             term: view.applied().map(|it| it.term),
             last: view.point(),
             // The entries of the only voter are committed once they are logged.
-            committed: match voters.eq([owner.member_id]) {
-                true => view.point(),
-                false => state.committed,
+            committed: if voters.eq([owner.member_id]) {
+                view.point()
+            } else {
+                state.committed
             },
-            points: match view.digest_is_comparable() {
-                true => state.points,
-                false => Vec::new(),
+            points: if view.digest_is_comparable() {
+                state.points
+            } else {
+                Vec::new()
             },
             entries: state.entries,
             compacted: view.compact_revision(),

@@ -195,9 +195,10 @@ impl DataCopy {
             let is_missing = **index > self.last.index || has_other_term;
             theirs.is_write && own.map_or(is_missing, |own| own != *theirs)
         };
-        match self.timeline() == other.timeline() && self.last.index > 0 {
-            true => other.entries.iter().filter(is_replaced).count(),
-            false => 0,
+        if self.timeline() == other.timeline() && self.last.index > 0 {
+            other.entries.iter().filter(is_replaced).count()
+        } else {
+            0
         }
     }
 

@@ -164,16 +164,15 @@ fn doubts<'a>(
 ) -> Vec<Doubt<'a>> {
     let history = &newest.history;
     let unreached = logs.iter().filter_map(|log| {
-        let count = match log.cluster_id == history.cluster_id {
-            true => entries_after(newest, newest.tail.map(|it| it.end), log.end),
+        let count = if log.cluster_id == history.cluster_id {
+            entries_after(newest, newest.tail.map(|it| it.end), log.end)
+        } else {
             // The newest data contains all states of that cluster.
-            false => {
-                let related = all
-                    .iter()
-                    .filter(|it| it.history.cluster_id == log.cluster_id);
-                let counts = related.map(|it| entries_after(it, None, log.end));
-                counts.min().unwrap_or(1) * u64::from(log.has_writes)
-            }
+            let related = all
+                .iter()
+                .filter(|it| it.history.cluster_id == log.cluster_id);
+            let counts = related.map(|it| entries_after(it, None, log.end));
+            counts.min().unwrap_or(1) * u64::from(log.has_writes)
         };
         (count > 0).then_some(Doubt::Unreached(log, count))
     });
@@ -188,9 +187,10 @@ fn doubts<'a>(
 fn entries_after(state: &Candidate, tail: Option<LogMark>, end: LogMark) -> u64 {
     let own = (state.history.term, state.history.last.index);
     let (term, index) = tail.map_or(own, |it| (Some(it.term), it.index));
-    match term.map_or(end.index > index, |term| end > LogMark { term, index }) {
-        true => end.index.saturating_sub(index).max(1),
-        false => 0,
+    if term.map_or(end.index > index, |term| end > LogMark { term, index }) {
+        end.index.saturating_sub(index).max(1)
+    } else {
+        0
     }
 }
 

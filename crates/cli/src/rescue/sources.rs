@@ -419,9 +419,12 @@ fn changes(view: &Arc<ReadView>, ranges: &[RangeInclusive<i64>]) -> anyhow::Resu
     let mut changes = Changes::default();
     for range in ranges {
         let mut rows = view.history_rows_from(*range.start());
-        rows.step(&mut |key, value| match changes.add(range, key, value) {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
+        rows.step(&mut |key, value| {
+            if changes.add(range, key, value) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
     }
     Ok(changes)

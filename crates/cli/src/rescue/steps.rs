@@ -54,9 +54,10 @@ pub fn describe(sources: &Sources, candidate: &Candidate) -> String {
 pub fn start(sources: &Sources, start: &Start<'_>) -> String {
     let line = |it: &&Candidate| {
         let directory = &sources.directories[it.logs[0]];
-        let wal = match directory.has_separate_log() {
-            true => format!(" --wal-dir {}", word(&directory.inventory.wal)),
-            false => String::new(),
+        let wal = if directory.has_separate_log() {
+            format!(" --wal-dir {}", word(&directory.inventory.wal))
+        } else {
+            String::new()
         };
         let name = quote(it.member().map_or("", |it| &it.name));
         format!("  start {name} on {}{wal}\n", word(&directory.path))
@@ -244,9 +245,10 @@ fn directory_words(dirs: &[(&Path, &Inventory, &Path)]) -> Vec<String> {
     let mut words = Vec::new();
     for &(path, found, wal) in dirs {
         // The data directory would bring in its retired data, which may be another history.
-        words.push(word(match layout::retired(path).is_dir() {
-            true => &found.member,
-            false => path,
+        words.push(word(if layout::retired(path).is_dir() {
+            &found.member
+        } else {
+            path
         }));
         words.extend(names_logs.then(|| format!("--source-wal-dir {}", word(wal))));
     }

@@ -61,9 +61,10 @@ pub struct Usage {
 impl Usage {
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         print::check(form)?;
-        let show: ShowKey = match self.cluster.is_hex().map_err(Failure::work)? {
-            true => hex,
-            false => escape,
+        let show: ShowKey = if self.cluster.is_hex().map_err(Failure::work)? {
+            hex
+        } else {
+            escape
         };
         let mut root = self.root.as_ref().unwrap_or(&self.prefix).clone();
         if !root.is_empty() && !root.ends_with('/') {

@@ -226,9 +226,10 @@ fn beside_a_file_our_settings_apply_and_etcds_are_named() {
         };
         let warning = format!("have no effect: {name}");
         let is_named = notices.iter().any(|it| it.text.ends_with(&warning));
-        let expected = match is_own(&flag.name) {
-            true => (setting.read(sample).unwrap(), false),
-            false => (Config::default(), true),
+        let expected = if is_own(&flag.name) {
+            (setting.read(sample).unwrap(), false)
+        } else {
+            (Config::default(), true)
         };
         assert_eq!((config, is_named), expected, "{}", setting.label());
     }

@@ -53,23 +53,20 @@ fn restrict_access(dir: &Path) -> io::Result<()> {
         let name = entry.file_name();
         let name = name.to_string_lossy();
         let data = entry.metadata()?;
-        let is_ours = match data.is_dir() {
-            true => {
-                let own = [
-                    layout::member(dir),
-                    layout::log(dir, None),
-                    layout::etcd_snap(dir),
-                ];
-                own.contains(&entry.path()) || entry.path().with_extension("") == layout::store(dir)
-            }
+        let is_ours = if data.is_dir() {
+            let own = [
+                layout::member(dir),
+                layout::log(dir, None),
+                layout::etcd_snap(dir),
+            ];
+            own.contains(&entry.path()) || entry.path().with_extension("") == layout::store(dir)
+        } else {
             // Every file in a store's directory belongs to the store.
-            false => {
-                data.is_file()
-                    && (is_store
-                        || entry.path() == layout::lock(dir)
-                        || is_log_file(&name)
-                        || is_etcd_file(&name))
-            }
+            data.is_file()
+                && (is_store
+                    || entry.path() == layout::lock(dir)
+                    || is_log_file(&name)
+                    || is_etcd_file(&name))
         };
         let mode = data.permissions().mode();
         if is_ours && mode & SHARED != 0 {

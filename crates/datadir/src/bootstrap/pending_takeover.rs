@@ -72,10 +72,11 @@ impl<'a> PendingTakeover<'a> {
         let (dir, begun) = (self.dir(), self.dir().join(BEGUN));
         make_dir(&dir)?;
         let is_same = TakeoverNote::read(&begun).is_some_and(|note| note.is_of(files));
-        let cleared = match is_same {
-            true => Ok(()),
-            false => remove_dir(&self.state())
-                .and_then(|()| TakeoverNote::new(EntryId::default(), files.to_vec()).write(&begun)),
+        let cleared = if is_same {
+            Ok(())
+        } else {
+            remove_dir(&self.state())
+                .and_then(|()| TakeoverNote::new(EntryId::default(), files.to_vec()).write(&begun))
         };
         cleared
             .and_then(|()| sync_dir(self.member))
@@ -108,9 +109,10 @@ impl<'a> PendingTakeover<'a> {
         if !built.exists() {
             return Ok(());
         }
-        let placed = match self.state().exists() {
-            true => self.set_aside().and_then(|()| self.replace()),
-            false => Ok(()),
+        let placed = if self.state().exists() {
+            self.set_aside().and_then(|()| self.replace())
+        } else {
+            Ok(())
         };
         placed
             .and_then(|()| fs::rename(&built, self.record_path()))

@@ -158,9 +158,10 @@ fn usable_bytes(file: &File) -> u64 {
 
 fn damaged(error: impl Display) -> anyhow::Error {
     // zstd's errors have no type. This one comes from an intact file of `zstd --long=28` or more.
-    match error.to_string().contains("too much memory") {
-        true => anyhow!("the file needs a zstd window of more than 128 MiB: {UNPACK}"),
-        false => anyhow!("the compressed file is cut or damaged ({error}): use another copy"),
+    if error.to_string().contains("too much memory") {
+        anyhow!("the file needs a zstd window of more than 128 MiB: {UNPACK}")
+    } else {
+        anyhow!("the compressed file is cut or damaged ({error}): use another copy")
     }
 }
 

@@ -44,9 +44,10 @@ fn copy(
         writer.bucket(&bucket)?;
         let mut put = |key: &[u8], value: &[u8]| {
             writer.put(key, value)?;
-            match writer.ready() >= PIECE_BYTES {
-                true => emit(&writer.take()),
-                false => Ok(()),
+            if writer.ready() >= PIECE_BYTES {
+                emit(&writer.take())
+            } else {
+                Ok(())
             }
         };
         match changed_rows(file, &bucket, target)? {

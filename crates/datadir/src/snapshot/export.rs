@@ -176,9 +176,10 @@ impl Pass {
             put = writer.put(key, value);
             rows += 1;
             bytes += key.len() + value.len();
-            match put.is_ok() && rows < STEP_ROWS && bytes < STEP_BYTES {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if put.is_ok() && rows < STEP_ROWS && bytes < STEP_BYTES {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         put.map_err(write_error)?;

@@ -53,9 +53,10 @@ impl File {
         let found = content.metadata().map_err(|error| file_error(&error))?;
         let file = content.try_clone().map_err(|error| file_error(&error))?;
         let has_digest = found.len() % SECTOR_BYTES == DIGEST_BYTES;
-        let bytes = match has_digest {
-            true => found.len() - DIGEST_BYTES,
-            false => found.len(),
+        let bytes = if has_digest {
+            found.len() - DIGEST_BYTES
+        } else {
+            found.len()
         };
         if !bytes.is_multiple_of(SECTOR_BYTES)
             && let Some(error) = crlf_error(&name, &content)
@@ -64,9 +65,10 @@ impl File {
         }
         let reader = Reader::open(file, bytes).map_err(|error| {
             // If the first pages are damaged, the digest names the cause.
-            let cause = match has_digest {
-                true => check_digest(&name, &content, bytes).err(),
-                false => crlf_error(&name, &content),
+            let cause = if has_digest {
+                check_digest(&name, &content, bytes).err()
+            } else {
+                crlf_error(&name, &content)
             };
             cause.unwrap_or_else(|| file_error(&error))
         })?;
@@ -87,18 +89,22 @@ impl File {
     /// Reads the whole file and verifies its SHA-256.
     pub fn check(&self) -> anyhow::Result<()> {
         let (name, content) = (&self.name, &self.content);
-        let checked = match self.has_digest {
-            true => check_digest(name, content, self.bytes),
-            false => Err(crlf_error(name, content).unwrap_or_else(|| {
+        let checked = if self.has_digest {
+            check_digest(name, content, self.bytes)
+        } else {
+            Err(crlf_error(name, content).unwrap_or_else(|| {
                 anyhow!(
                     "snapshot missing hash but --skip-hash-check=false: {name} may be a copy of a member's own database, which has no hash"
                 )
-            })),
+            }))
         };
         // Padding or a line of text may follow the digest.
-        checked.or_else(|error| match self.bytes() < self.bytes {
-            true => check_digest(name, content, self.bytes()).map_err(|_| error),
-            false => Err(error),
+        checked.or_else(|error| {
+            if self.bytes() < self.bytes {
+                check_digest(name, content, self.bytes()).map_err(|_| error)
+            } else {
+                Err(error)
+            }
         })
     }
 
@@ -156,15 +162,16 @@ impl File {
 /// etcdutl's does, because scripts look for that text.
 fn check_digest(name: &str, file: &fs::File, bytes: u64) -> anyhow::Result<()> {
     let (expected, found) = digests(file, bytes).map_err(|error| anyhow!("{name}: {error}"))?;
-    match expected == found.as_ref() {
-        true => Ok(()),
-        false => Err(crlf_error(name, file).unwrap_or_else(|| {
+    if expected == found.as_ref() {
+        Ok(())
+    } else {
+        Err(crlf_error(name, file).unwrap_or_else(|| {
             anyhow!(
                 "expected sha256 {}, got {}: the file is damaged: {name}",
                 listed(&expected),
                 listed(found.as_ref())
             )
-        })),
+        }))
     }
 }
 

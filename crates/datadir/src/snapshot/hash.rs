@@ -36,9 +36,10 @@ impl LiveKeys {
         if row.main > compact_revision {
             self.pass_compaction();
         }
-        match row.is_deletion {
-            true => self.newest.remove(row.key),
-            false => self.newest.insert(row.key.to_vec(), row.revision),
+        if row.is_deletion {
+            self.newest.remove(row.key)
+        } else {
+            self.newest.insert(row.key.to_vec(), row.revision)
         };
     }
 
@@ -54,9 +55,10 @@ impl LiveKeys {
     /// the result is the rows that were live at the compact revision.
     fn counted(mut self) -> BTreeSet<Revision> {
         self.pass_compaction();
-        match self.newest.is_empty() {
-            true => self.compacted,
-            false => self.newest.into_values().collect(),
+        if self.newest.is_empty() {
+            self.compacted
+        } else {
+            self.newest.into_values().collect()
         }
     }
 }

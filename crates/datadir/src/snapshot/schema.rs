@@ -123,9 +123,10 @@ fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
     let auth = view.auth();
     // etcd 3.7 can't read a user with a role that is not UTF-8.
-    let spell: Spell = match etcd_version(view).and_then(major_minor) < Some((3, 7)) {
-        true => names::to_etcd,
-        false => |name| name.into(),
+    let spell: Spell = if etcd_version(view).and_then(major_minor) < Some((3, 7)) {
+        names::to_etcd
+    } else {
+        |name| name.into()
     };
     // The cluster version follows the target of a downgrade only after a moment.
     let version = view.downgrade_target().or(view.cluster_version());

@@ -42,9 +42,10 @@ pub fn status(file: &File) -> anyhow::Result<Status> {
             if is_history {
                 let row = Row::read(key, value)?;
                 found.revision = row.main;
-                match row.is_deletion {
-                    true => alive.remove(row.key),
-                    false => alive.insert(row.key.to_vec()),
+                if row.is_deletion {
+                    alive.remove(row.key)
+                } else {
+                    alive.insert(row.key.to_vec())
                 };
             }
             Ok(())

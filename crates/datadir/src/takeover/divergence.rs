@@ -256,14 +256,13 @@ impl Traces {
         let purged = (self.first > index + 1).then_some(WrittenEntries::Unknown);
         let skipped = (index + 1).saturating_sub(self.first);
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
-        let kinds = self
-            .all
-            .iter()
-            .skip(skipped)
-            .map(|trace| match trace.is_write {
-                true => WrittenEntries::Writes,
-                false => WrittenEntries::Internal,
-            });
+        let kinds = self.all.iter().skip(skipped).map(|trace| {
+            if trace.is_write {
+                WrittenEntries::Writes
+            } else {
+                WrittenEntries::Internal
+            }
+        });
         kinds.chain(purged).max().unwrap_or(WrittenEntries::None)
     }
 }

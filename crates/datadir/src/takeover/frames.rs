@@ -281,9 +281,10 @@ impl FrameReader {
             _ => 0,
         };
         let all = LENGTH_BYTES + record + padding;
-        Ok(match all <= rest {
-            true => Extent::Within(record, offset + all),
-            false => Extent::Beyond,
+        Ok(if all <= rest {
+            Extent::Within(record, offset + all)
+        } else {
+            Extent::Beyond
         })
     }
 

@@ -87,9 +87,10 @@ impl AppendGuard for Lockout {
     }
 
     fn before_append(&self, entry: &LogEntry) -> io::Result<()> {
-        match self.is_armed() && self.is_write(entry) {
-            true => self.lock(),
-            false => Ok(()),
+        if self.is_armed() && self.is_write(entry) {
+            self.lock()
+        } else {
+            Ok(())
         }
     }
 }

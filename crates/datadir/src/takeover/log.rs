@@ -110,9 +110,10 @@ impl EtcdLog {
 
     /// Whether the log contains this entry. An entry that has been purged counts as contained.
     pub fn holds(&self, last: &EntryId) -> anyhow::Result<bool> {
-        match last.index < self.positions.first() {
-            true => Ok(true),
-            false => Ok(self.last_at(last.index)? == *last),
+        if last.index < self.positions.first() {
+            Ok(true)
+        } else {
+            Ok(self.last_at(last.index)? == *last)
         }
     }
 
@@ -170,9 +171,10 @@ impl Scan {
                 let entry: Entry = decode("an entry", data)?;
                 let is_whole = EntryType::try_from(entry.r#type).is_ok()
                     && (entry.r#type == EntryType::EntryNormal as i32 || !entry.data.is_empty());
-                match is_whole && entry.term > 0 && (1..=LAST_INDEX).contains(&entry.index) {
-                    true => self.take_entry(entry, location),
-                    false => Err(anyhow!("an entry is invalid")),
+                if is_whole && entry.term > 0 && (1..=LAST_INDEX).contains(&entry.index) {
+                    self.take_entry(entry, location)
+                } else {
+                    Err(anyhow!("an entry is invalid"))
                 }
             }
             kind::STATE => {
@@ -181,9 +183,10 @@ impl Scan {
                 // The checksum doesn't cover a record's type, so this record may really be an entry
                 // whose type was damaged. Check for that by also decoding it as an entry.
                 let entry = Entry::decode(data).map_or(true, |entry| !entry.data.is_empty());
-                match self.state.term > 0 && !entry {
-                    true => Ok(()),
-                    false => Err(anyhow!("the raft hard state is invalid")),
+                if self.state.term > 0 && !entry {
+                    Ok(())
+                } else {
+                    Err(anyhow!("the raft hard state is invalid"))
                 }
             }
             kind::SNAPSHOT => {

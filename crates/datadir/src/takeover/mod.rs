@@ -189,9 +189,10 @@ impl EtcdData {
         source: &EtcdMember,
         database: &Database,
     ) -> anyhow::Result<(EtcdLog, Option<database::V2Store>)> {
-        let v2 = match database.has_membership {
-            true => None,
-            false => v2_store(&source.snap, database.index)?,
+        let v2 = if database.has_membership {
+            None
+        } else {
+            v2_store(&source.snap, database.index)?
         };
         let kept = database
             .index
@@ -326,9 +327,10 @@ impl EtcdData {
             .unwrap_or(self.applied.term);
         // If no vote is recorded for this term, record that the member voted for itself. This vote
         // can't make the member leader, because it will only campaign in a later term.
-        match state.term >= last_term && state.vote != 0 {
-            true => (state.term, state.vote),
-            false => (state.term.max(last_term), own),
+        if state.term >= last_term && state.vote != 0 {
+            (state.term, state.vote)
+        } else {
+            (state.term.max(last_term), own)
         }
     }
 

@@ -62,10 +62,7 @@ impl TakeoverNote {
         };
         let mut new = old.clone();
         change(&mut new);
-        match new == old {
-            true => Ok(()),
-            false => new.write(path),
-        }
+        if new == old { Ok(()) } else { new.write(path) }
     }
 
     /// Whether etcd's files are unchanged since the note was written.

@@ -43,12 +43,13 @@ pub fn build_received(snapshot: &Snapshot, database: &Path, dir: &Path) -> anyho
             database.index
         );
     }
-    let members = match database.has_membership {
-        true => Members::of_database(&database.file)?,
-        false => Members::of_v2(
+    let members = if database.has_membership {
+        Members::of_database(&database.file)?
+    } else {
+        Members::of_v2(
             &snapshot.data,
             &metadata.conf_state.unwrap_or_default().learners,
-        )?,
+        )?
     };
     let report = |done_bytes: u64, total_bytes: u64| {
         tracing::info!(done_bytes, total_bytes, "converting a snapshot from etcd");

@@ -133,9 +133,10 @@ impl Translator {
                 Change::UserAdd(UserAdd {
                     name: request.name,
                     options: request.options,
-                    password_hash: match no_password {
-                        true => Bytes::new(),
-                        false => hash.unwrap_or_default(),
+                    password_hash: if no_password {
+                        Bytes::new()
+                    } else {
+                        hash.unwrap_or_default()
                     },
                 })
             }
@@ -161,12 +162,13 @@ impl Translator {
     /// member hashed it with a different salt. Sternpost derives the salt from the entry, so all
     /// members compute the same hash.
     fn hash(&self, entry: &[u8], password: &str, hashed: &str) -> Option<Bytes> {
-        match password.is_empty() || !hashed.is_empty() {
-            true => BASE64
+        if password.is_empty() || !hashed.is_empty() {
+            BASE64
                 .decode(hashed.replace(['\r', '\n'], ""))
                 .ok()
-                .map(Into::into),
-            false => Some(hash_of_entry(password, self.bcrypt_cost, entry)),
+                .map(Into::into)
+        } else {
+            Some(hash_of_entry(password, self.bcrypt_cost, entry))
         }
     }
 }

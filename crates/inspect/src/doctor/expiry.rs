@@ -38,9 +38,10 @@ impl Expiry {
                 let side = if labels.contains("peer") { "peer-" } else { "" };
                 all.push(Self {
                     member: member.to_owned(),
-                    file: match is_ca {
-                        true => format!("--{side}trusted-ca-file or --{side}cert-file"),
-                        false => format!("--{side}cert-file"),
+                    file: if is_ca {
+                        format!("--{side}trusted-ca-file or --{side}cert-file")
+                    } else {
+                        format!("--{side}cert-file")
                     },
                     is_ca,
                     unix_secs: ends as i64,
@@ -52,9 +53,10 @@ impl Expiry {
 
     /// A finding if the certificate expires soon.
     pub fn finding(&self) -> Option<Finding> {
-        let what = match self.is_ca {
-            true => format!("A CA in {}", self.file),
-            false => format!("The certificate in {}", self.file),
+        let what = if self.is_ca {
+            format!("A CA in {}", self.file)
+        } else {
+            format!("The certificate in {}", self.file)
         };
         let days = (self.unix_secs as f64 - crate::unix_millis() as f64 / 1000.) / 86_400.;
         if days < 0. {

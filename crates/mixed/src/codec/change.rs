@@ -19,9 +19,10 @@ pub(crate) fn encode(change: &MembershipChange) -> Bytes {
         } => {
             (member.peer_urls, member.is_learner) =
                 (Some(peer_urls.clone()), learners_max.is_some());
-            match member.is_learner {
-                true => (Kind::ConfChangeAddLearnerNode, *id),
-                false => (Kind::ConfChangeAddNode, *id),
+            if member.is_learner {
+                (Kind::ConfChangeAddLearnerNode, *id)
+            } else {
+                (Kind::ConfChangeAddNode, *id)
             }
         }
         MembershipChange::Promote { id } => {

@@ -46,13 +46,14 @@ pub(super) fn checked(message: Message) -> anyhow::Result<Message> {
         message.index,
         message.commit,
     ];
-    match positions
+    if positions
         .chain(entries)
         .chain(own)
         .any(|it| it > NUMBER_MAX)
     {
-        true => Err(anyhow!("a term or an index is too large")),
-        false => Ok(message),
+        Err(anyhow!("a term or an index is too large"))
+    } else {
+        Ok(message)
     }
 }
 

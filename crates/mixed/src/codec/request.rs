@@ -63,9 +63,10 @@ fn of_checkpoints(checkpoints: &LeaseCheckpoints) -> Request {
 }
 
 fn of_alarm(change: AlarmChange) -> Request {
-    let action = match change.clear {
-        true => AlarmAction::Deactivate,
-        false => AlarmAction::Activate,
+    let action = if change.clear {
+        AlarmAction::Deactivate
+    } else {
+        AlarmAction::Activate
     };
     Request::Alarm(pb::AlarmRequest {
         action: action.into(),

@@ -136,10 +136,11 @@ impl Inbox {
             .await
             .ok()?;
         let own_term = answer.vote?.term;
-        let (kind, rejected_in) = match pre_vote {
-            true => (MessageType::MsgPreVoteResp, own_term),
+        let (kind, rejected_in) = if pre_vote {
+            (MessageType::MsgPreVoteResp, own_term)
+        } else {
             // A rejection doesn't raise openraft's term, and etcd would ignore a lower one.
-            false => (MessageType::MsgVoteResp, own_term.max(message.term)),
+            (MessageType::MsgVoteResp, own_term.max(message.term))
         };
         let response = Message {
             r#type: kind.into(),

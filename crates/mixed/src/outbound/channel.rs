@@ -41,18 +41,20 @@ impl EtcdChannel {
             request.vote.unwrap_or_default(),
             request.last.unwrap_or_default(),
         );
-        let (asks, answers) = match request.pre_vote {
-            true => (MessageType::MsgPreVote, MessageType::MsgPreVoteResp),
-            false => (MessageType::MsgVote, MessageType::MsgVoteResp),
+        let (asks, answers) = if request.pre_vote {
+            (MessageType::MsgPreVote, MessageType::MsgPreVoteResp)
+        } else {
+            (MessageType::MsgVote, MessageType::MsgVoteResp)
         };
         let message = Message {
             r#type: asks.into(),
             term: vote.term,
             index: last.index,
             log_term: last.term,
-            context: match request.leadership_transfer {
-                true => Bytes::from_static(crate::codec::frame::TRANSFER),
-                false => Bytes::new(),
+            context: if request.leadership_transfer {
+                Bytes::from_static(crate::codec::frame::TRANSFER)
+            } else {
+                Bytes::new()
             },
             ..Message::default()
         };
@@ -129,9 +131,10 @@ impl PeerChannel for EtcdChannel {
         &self,
         requests: BoxStream<'static, pb::AppendRequest>,
     ) -> Call<'_, Incoming<'static, pb::AppendResponse>> {
-        Box::pin(ready(match self.0.status.borrow().is_active {
-            true => Ok(replicate(self.0.clone(), requests)),
-            false => Err(PeerError::Unreachable("no connection".into())),
+        Box::pin(ready(if self.0.status.borrow().is_active {
+            Ok(replicate(self.0.clone(), requests))
+        } else {
+            Err(PeerError::Unreachable("no connection".into()))
         }))
     }
 

@@ -60,9 +60,10 @@ async fn run<B: Future<Output = bool>, H>(
             has_passed = barrier() => has_passed,
             never = holding, if failures < FAILURES_MAX => match never {},
         };
-        (applied, failures) = match has_passed {
-            true => (goal, 0),
-            false => (applied, failures.saturating_add(1)),
+        (applied, failures) = if has_passed {
+            (goal, 0)
+        } else {
+            (applied, failures.saturating_add(1))
         };
     }
 }

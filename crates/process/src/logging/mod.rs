@@ -182,9 +182,10 @@ impl<S: Subscriber> Layer<S> for LineLayer {
         } else if metadata.target().starts_with("openraft") {
             // openraft warns about every failed call to a peer, so let only its errors through.
             // Sternpost itself logs a lost peer once.
-            match self.consensus_stops {
-                true => LevelFilter::OFF,
-                false => self.max_level.min(LevelFilter::ERROR),
+            if self.consensus_stops {
+                LevelFilter::OFF
+            } else {
+                self.max_level.min(LevelFilter::ERROR)
             }
         } else {
             self.max_level.min(LevelFilter::WARN)

@@ -158,9 +158,10 @@ fn stamp(time: SystemTime, local: bool) -> String {
     // otherwise be too early to format.
     let time = DateTime::<Utc>::from(time.max(UNIX_EPOCH));
     let format = "%Y-%m-%dT%H-%M-%S%.3f";
-    match local {
-        true => time.with_timezone(&Local).format(format).to_string(),
-        false => time.format(format).to_string(),
+    if local {
+        time.with_timezone(&Local).format(format).to_string()
+    } else {
+        time.format(format).to_string()
     }
 }
 

@@ -40,9 +40,10 @@ impl Timers {
                 Err(error) => return Err(error),
             }
         }
-        match self.0.is_empty() {
-            true => Err(io::Error::other("no thread accepts a timer")),
-            false => Ok(()),
+        if self.0.is_empty() {
+            Err(io::Error::other("no thread accepts a timer"))
+        } else {
+            Ok(())
         }
     }
 

@@ -91,9 +91,10 @@ pub fn verify<'a>(
         signatures: 0,
         refusal: VerifyError::Unknown,
     };
-    match search.extend(&mut vec![leaf]) {
-        true => Ok(()),
-        false => Err(search.refusal),
+    if search.extend(&mut vec![leaf]) {
+        Ok(())
+    } else {
+        Err(search.refusal)
     }
 }
 
@@ -143,11 +144,12 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 chain.push(parent);
-                let is_found = match is_root {
-                    true => check(chain, options.purpose)
+                let is_found = if is_root {
+                    check(chain, options.purpose)
                         .map_err(|why| self.refusal = why)
-                        .is_ok(),
-                    false => self.extend(chain),
+                        .is_ok()
+                } else {
+                    self.extend(chain)
                 };
                 if is_found {
                     return true;

@@ -76,8 +76,9 @@ fn permits<T: Copy>(permitted: &[T], includes: impl Fn(T) -> bool) -> bool {
 }
 
 fn has_mailbox(tree: &str, email: &Mailbox<'_>) -> bool {
-    match tree.contains('@') {
-        true => Mailbox::read(tree).is_some_and(|one| one.is(email)),
-        false => is_in(email.domain, tree),
+    if tree.contains('@') {
+        Mailbox::read(tree).is_some_and(|one| one.is(email))
+    } else {
+        is_in(email.domain, tree)
     }
 }

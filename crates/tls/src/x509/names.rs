@@ -118,9 +118,12 @@ impl<'a> Subtrees<'a> {
                 .push(ascii(bytes).filter(|text| is_subtree(text))?),
             Some(ADDRESS) => self.networks.push(Network::read(bytes)?),
             Some(EMAIL) => {
-                let is_valid = |text: &&str| match text.contains('@') {
-                    true => Mailbox::read(text).is_some(),
-                    false => is_subtree(text),
+                let is_valid = |text: &&str| {
+                    if text.contains('@') {
+                        Mailbox::read(text).is_some()
+                    } else {
+                        is_subtree(text)
+                    }
                 };
                 self.emails.push(ascii(bytes).filter(is_valid)?);
             }

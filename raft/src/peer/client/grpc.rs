@@ -123,9 +123,10 @@ impl GrpcTransport {
             connection.flush().await?;
             connection.read_exact(&mut first).await
         };
-        match read.await.is_ok() && first == *b"HTTP/" {
-            true => PeerError::ForeignServer,
-            false => error,
+        if read.await.is_ok() && first == *b"HTTP/" {
+            PeerError::ForeignServer
+        } else {
+            error
         }
     }
 

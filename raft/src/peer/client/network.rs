@@ -283,9 +283,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         });
         let asked_at = Instant::now();
         let term = request.vote.leader_id.term;
-        let call = || match self.peers.candidacy.has_stepped_down(term) {
-            true => Box::pin(std::future::ready(Err(PeerError::TimedOut))),
-            false => self.channel.append_one(message.clone()),
+        let call = || {
+            if self.peers.candidacy.has_stepped_down(term) {
+                Box::pin(std::future::ready(Err(PeerError::TimedOut)))
+            } else {
+                self.channel.append_one(message.clone())
+            }
         };
         let answer = self.outcome(ask_until_answered(self.peers.timing, call).await)?;
         let report = Report {

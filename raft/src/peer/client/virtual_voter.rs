@@ -16,9 +16,10 @@ pub(super) struct VirtualVoter {
 
 impl VirtualVoter {
     fn answer<T: Send + 'static>(&self, answer: T) -> Call<'static, T> {
-        let answer = match is_change_applied(&self.urls, &self.reads.view()) {
-            true => Ok(answer),
-            false => Err(PeerError::Unreachable("the change is not applied".into())),
+        let answer = if is_change_applied(&self.urls, &self.reads.view()) {
+            Ok(answer)
+        } else {
+            Err(PeerError::Unreachable("the change is not applied".into()))
         };
         Box::pin(std::future::ready(answer))
     }

@@ -76,13 +76,14 @@ impl From<PeerError> for Status {
 impl From<Status> for PeerError {
     fn from(status: Status) -> Self {
         if is_removal_error(&status) {
-            return match status
+            return if status
                 .metadata()
                 .get(REMOVED)
                 .is_some_and(|it| it == WITH_WRITES)
             {
-                true => Self::RemovedWithWrites,
-                false => Self::Removed,
+                Self::RemovedWithWrites
+            } else {
+                Self::Removed
             };
         }
         let text = with_causes(&status);

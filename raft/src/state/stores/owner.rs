@@ -13,9 +13,10 @@ impl Stores {
     /// Ties the current store to the log with these IDs.
     pub fn set_owner(&self, log: Identity) -> io::Result<()> {
         let store = self.newest()?;
-        match read(&store)? == Some(log) {
-            true => Ok(()),
-            false => write(&store, log),
+        if read(&store)? == Some(log) {
+            Ok(())
+        } else {
+            write(&store, log)
         }
     }
 

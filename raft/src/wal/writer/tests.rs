@@ -270,9 +270,12 @@ fn a_broken_invariant_is_a_fatal_error() {
         let log = TestLog::new();
         log.append(1, 10);
         log.writer().active.synced_to = u64::MAX;
-        let write = std::panic::AssertUnwindSafe(|| match is_inline {
-            true => log.writer().try_write_inline(),
-            false => log.wal.turn(),
+        let write = std::panic::AssertUnwindSafe(|| {
+            if is_inline {
+                log.writer().try_write_inline()
+            } else {
+                log.wal.turn()
+            }
         });
         assert!(std::panic::catch_unwind(write).is_err());
         let fatal = log.fatal.0.lock().take();

@@ -54,11 +54,12 @@ impl History {
 
     fn compare(&mut self, member: u64, revision: i64, written: Written) -> Checked {
         if let Some(known) = self.revisions.get(&revision) {
-            return match *known == written {
-                true => Ok(()),
-                false => Err(format!(
+            return if *known == written {
+                Ok(())
+            } else {
+                Err(format!(
                     "revision {revision} is {written:?} on member {member}, and was {known:?} elsewhere"
-                )),
+                ))
             };
         }
         if let Some(value) = &written.value

@@ -92,9 +92,10 @@ impl Packet {
     }
 
     fn link(&self) -> (u64, u64) {
-        match self.is_up() {
-            true => (self.caller.from, self.caller.to),
-            false => (self.caller.to, self.caller.from),
+        if self.is_up() {
+            (self.caller.from, self.caller.to)
+        } else {
+            (self.caller.to, self.caller.from)
         }
     }
 }
@@ -395,9 +396,10 @@ impl Inner {
         let pipe = self.pipes.get_mut(&(call, up))?;
         if shut {
             let since = *pipe.stuck_since.get_or_insert(now);
-            let event = match now - since > STUCK_TIMEOUT {
-                true => Due::Break(call),
-                false => Due::Pipe(call, up),
+            let event = if now - since > STUCK_TIMEOUT {
+                Due::Break(call)
+            } else {
+                Due::Pipe(call, up)
             };
             self.schedule(now + STUCK_RETRY_INTERVAL, event);
             return None;

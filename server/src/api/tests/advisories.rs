@@ -43,9 +43,10 @@ impl Message for Raw {
 async fn call_status(caller: &TestUser, path: &str) -> (Code, String) {
     if path.ends_with("Watch/Watch") && path.starts_with("/etcdserverpb") {
         let answer = watch(caller, "x", "").await;
-        return match answer.canceled {
-            true => (Code::Unknown, answer.cancel_reason),
-            false => (Code::Ok, String::new()),
+        return if answer.canceled {
+            (Code::Unknown, answer.cancel_reason)
+        } else {
+            (Code::Ok, String::new())
         };
     }
     match caller.call::<Raw>(path, &Raw(example(path))).await {

@@ -42,9 +42,10 @@ impl TestUser {
         message: &impl Message,
     ) -> Result<A, Status> {
         let frame = BytesMut::from(&frame(&message.encode_to_vec())[..]);
-        let path = match method.starts_with('/') {
-            true => method.to_owned(),
-            false => format!("/etcdserverpb.{method}"),
+        let path = if method.starts_with('/') {
+            method.to_owned()
+        } else {
+            format!("/etcdserverpb.{method}")
         };
         let mut request = http::Request::post(path).header("content-type", "application/grpc");
         if let Some(token) = &self.token {

@@ -243,9 +243,10 @@ async fn the_protocol_is_detected_from_single_bytes() {
         }
         let mut first = [0; 12];
         socket.read_exact(&mut first).await.unwrap();
-        match is_http1 {
-            true => assert_eq!(&first, b"HTTP/1.1 200"),
-            false => assert_eq!(first[3..9], SETTINGS[3..]),
+        if is_http1 {
+            assert_eq!(&first, b"HTTP/1.1 200")
+        } else {
+            assert_eq!(first[3..9], SETTINGS[3..])
         }
     }
 }

@@ -155,9 +155,10 @@ impl AsyncWrite for Slow {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.0 = !self.0;
-        match self.0 {
-            true => Poll::Ready(Ok(bytes.len().min(4000))),
-            false => Poll::Pending,
+        if self.0 {
+            Poll::Ready(Ok(bytes.len().min(4000)))
+        } else {
+            Poll::Pending
         }
     }
 

@@ -132,13 +132,15 @@ impl Database {
     fn drop_garbage(&self, tolerated_bytes: u64, is_cramped: bool) -> Result<(), Fault> {
         let merge = |family| self.drop_tombstones(family, |_| true);
         let history = merge(Family::Log);
-        let blobs = self.copy_blobs(match self.has_many_blob_files()? {
-            true => u64::MAX,
-            false => last_to_copy(&self.files(Family::Log)?.blobs, tolerated_bytes),
+        let blobs = self.copy_blobs(if self.has_many_blob_files()? {
+            u64::MAX
+        } else {
+            last_to_copy(&self.files(Family::Log)?.blobs, tolerated_bytes)
         });
-        let current = match is_cramped || self.cur_has_garbage()? {
-            true => merge(Family::Cur),
-            false => Ok(()),
+        let current = if is_cramped || self.cur_has_garbage()? {
+            merge(Family::Cur)
+        } else {
+            Ok(())
         };
         let (versions, meta) = (merge(Family::Ver), merge(Family::Meta));
         history.and(blobs).and(current).and(versions).and(meta)?;

@@ -161,9 +161,10 @@ impl Counts {
             match blocks.last_mut().filter(|last| last.keys < keys_max) {
                 Some(last) => last.keys += 1,
                 None => {
-                    let first = match blocks.is_empty() {
-                        true => block.first.clone(),
-                        false => Bytes::copy_from_slice(boundary(&previous, key)),
+                    let first = if blocks.is_empty() {
+                        block.first.clone()
+                    } else {
+                        Bytes::copy_from_slice(boundary(&previous, key))
                     };
                     blocks.push(Block {
                         last_deletion: block.last_deletion,

@@ -103,17 +103,19 @@ impl Model {
             Action::Put(put) => {
                 self.auth.keys(caller, Type::Write, &put.key, b"")?;
                 self.may(caller, &Action::WriteLease(put.lease))?;
-                match put.prev_kv {
-                    true => self.auth.keys(caller, Type::Read, &put.key, b""),
-                    false => Ok(()),
+                if put.prev_kv {
+                    self.auth.keys(caller, Type::Read, &put.key, b"")
+                } else {
+                    Ok(())
                 }
             }
             Action::DeleteRange(delete) => {
                 let (key, range_end) = (&delete.key, &delete.range_end);
                 self.auth.keys(caller, Type::Write, key, range_end)?;
-                match delete.prev_kv {
-                    true => self.auth.keys(caller, Type::Read, key, range_end),
-                    false => Ok(()),
+                if delete.prev_kv {
+                    self.auth.keys(caller, Type::Read, key, range_end)
+                } else {
+                    Ok(())
                 }
             }
             Action::Txn(request) => self.may_txn(caller, request),
@@ -132,9 +134,10 @@ impl Model {
         let stale = expired && revoke.expired_in_term != term;
         reject_if(stale, Rejection::StaleProposal)?;
         self.check_alarms(false)?;
-        match expired {
-            true => Ok(()),
-            false => self.may(caller, &Action::WriteLease(revoke.id)),
+        if expired {
+            Ok(())
+        } else {
+            self.may(caller, &Action::WriteLease(revoke.id))
         }
     }
 
@@ -378,15 +381,13 @@ fn subtract((from, until): Span, covered: &Span) -> Vec<Span> {
 /// A user without a password gets an empty hash.
 fn set_password(user: &mut UserRecord, hash: &bytes::Bytes, index: u64) {
     user.password_index = index;
-    user.password_hash = match user.no_password {
-        true => Default::default(),
-        false => hash.clone(),
+    user.password_hash = if user.no_password {
+        Default::default()
+    } else {
+        hash.clone()
     };
 }
 
 fn reject_if(refused: bool, rejection: Rejection) -> Result<(), Rejection> {
-    match refused {
-        true => Err(rejection),
-        false => Ok(()),
-    }
+    if refused { Err(rejection) } else { Ok(()) }
 }

@@ -61,18 +61,20 @@ impl Parser {
                 Change::UserAdd(UserAdd {
                     name,
                     options: no_password.then_some(authpb::UserAddOptions { no_password }),
-                    password_hash: match self.has_word() {
-                        true => self.word()?,
-                        false => Default::default(),
+                    password_hash: if self.has_word() {
+                        self.word()?
+                    } else {
+                        Default::default()
                     },
                 })
             }
             "delete" => Change::UserDelete(pb::AuthUserDeleteRequest { name }),
             "password" => Change::UserChangePassword(UserChangePassword {
                 name,
-                password_hash: match self.has_word() {
-                    true => Some(self.word()?),
-                    false => None,
+                password_hash: if self.has_word() {
+                    Some(self.word()?)
+                } else {
+                    None
                 },
             }),
             "grant" => Change::UserGrantRole(pb::AuthUserGrantRoleRequest {
@@ -94,9 +96,10 @@ impl Parser {
             "delete" => Change::RoleDelete(pb::AuthRoleDeleteRequest { role: name }),
             "grant" => Change::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
                 name,
-                perm: match self.has_word() {
-                    true => Some(self.permission()?),
-                    false => None,
+                perm: if self.has_word() {
+                    Some(self.permission()?)
+                } else {
+                    None
                 },
             }),
             "revoke" => {
@@ -157,15 +160,17 @@ pub(super) fn summary(lines: &mut Lines, auth: &AuthSummary) {
         users,
         roles,
     } = auth;
-    let status = match enabled {
-        true => format!("on since entry {enabled_index}"),
-        false => "off".to_owned(),
+    let status = if *enabled {
+        format!("on since entry {enabled_index}")
+    } else {
+        "off".to_owned()
     };
     lines.line(format!("auth {status}, revision {revision}"));
     for (name, user) in users {
-        let password = match user.no_password {
-            true => "no password".to_owned(),
-            false => format!("password {}", quote(&user.password_hash)),
+        let password = if user.no_password {
+            "no password".to_owned()
+        } else {
+            format!("password {}", quote(&user.password_hash))
         };
         let (name, since) = (quote(name.as_bytes()), user.password_index);
         let roles = user.roles.join(", ");

@@ -94,15 +94,12 @@ impl World {
             if self.random.random() { -7 } else { 7 },
             self.random.random_range(9000..9999),
         );
-        match self.state().leases.iter().any(|it| it.0 == id) {
-            true => {
-                self.send(leases.lease_revoke(pb::LeaseRevokeRequest { id }))
-                    .await
-            }
-            false => {
-                self.send(leases.lease_grant(pb::LeaseGrantRequest { id, ttl }))
-                    .await
-            }
+        if self.state().leases.iter().any(|it| it.0 == id) {
+            self.send(leases.lease_revoke(pb::LeaseRevokeRequest { id }))
+                .await
+        } else {
+            self.send(leases.lease_grant(pb::LeaseGrantRequest { id, ttl }))
+                .await
         }
     }
 

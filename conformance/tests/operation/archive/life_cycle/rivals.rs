@@ -96,9 +96,10 @@ impl World {
         self.settle().await;
         self.cluster.kill_all();
         for nth in 0..self.members {
-            let variables = match self.random.random() {
-                true => self.variables.clone(),
-                false => self.variables_without_keys(),
+            let variables = if self.random.random() {
+                self.variables.clone()
+            } else {
+                self.variables_without_keys()
             };
             self.cluster.set_environment(nth, variables);
         }

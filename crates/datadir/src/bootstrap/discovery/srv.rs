@@ -64,12 +64,13 @@ pub fn client_urls(domain: &str, suffix: &str) -> anyhow::Result<Vec<String>> {
             Err(error) => failures.push(error.to_string()),
         }
     }
-    match urls.is_empty() {
-        true => Err(anyhow!(
+    if urls.is_empty() {
+        Err(anyhow!(
             "--discovery-srv={domain}: found no SRV records: {}",
             failures.join("; ")
-        )),
-        false => Ok(urls),
+        ))
+    } else {
+        Ok(urls)
     }
 }
 

@@ -91,9 +91,10 @@ impl Summary {
 
     fn certificate_line(&self) -> SummaryLine {
         let Some(first) = &self.certificate else {
-            let text = match self.has_all_certificates {
-                true => "none",
-                false => "unknown",
+            let text = if self.has_all_certificates {
+                "none"
+            } else {
+                "unknown"
             };
             return line("Certificates", GOOD, text.to_owned());
         };
@@ -105,9 +106,10 @@ impl Summary {
             }
             _ => (GOOD, format!("expires in {}", span(left))),
         };
-        let others = match self.has_all_certificates {
-            true => "",
-            false => "; others are unknown",
+        let others = if self.has_all_certificates {
+            ""
+        } else {
+            "; others are unknown"
         };
         let (file, member) = (&first.file, escape(first.member.as_bytes()));
         let text = format!("the first {when} ({file} of {member}){others}");
@@ -133,9 +135,10 @@ impl Quorum {
 
     /// How many more voters may fail before the cluster loses its quorum.
     pub fn may_fail(&self) -> usize {
-        match self.has_leader {
-            true => self.answering.saturating_sub(self.voters / 2 + 1),
-            false => 0,
+        if self.has_leader {
+            self.answering.saturating_sub(self.voters / 2 + 1)
+        } else {
+            0
         }
     }
 

@@ -139,9 +139,10 @@ impl AppendResponses<'_> {
                 Err(_elapsed) if waited >= DATA_SILENCE => Err(PeerError::TimedOut),
                 Err(_elapsed) => {
                     // Only count the waiting time while requests are outstanding.
-                    waited = match self.unanswered.is_empty() {
-                        true => Duration::ZERO,
-                        false => waited + POLL_INTERVAL,
+                    waited = if self.unanswered.is_empty() {
+                        Duration::ZERO
+                    } else {
+                        waited + POLL_INTERVAL
                     };
                     continue;
                 }
