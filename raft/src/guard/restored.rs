@@ -32,9 +32,7 @@ impl Guard {
         // A forced cluster continues the log, and tells this member that it is removed.
         let is_shared = |span: &TermSpan| {
             let mut known = own.applied.iter().chain(&own.logged);
-            span.term > 1
-                && span.id != 0
-                && known.any(|it| (it.term, it.id) == (span.term, span.id))
+            span.id != 0 && known.any(|it| (it.term, it.id) == (span.term, span.id))
         };
         let first = theirs.iter().find(|it| it.term > clock_term::MIN);
         !theirs.iter().any(is_shared)
