@@ -189,7 +189,8 @@ async fn a_restored_directory_is_taken_over() {
     }
     restored.wait_healthy_all();
     for nth in 0..3 {
-        compare::check_history(&mut etcd.client(0), &mut restored.client(nth)).await;
+        // The revision jumps, but the history stays.
+        compare::check_history(&mut restored.client(nth), &mut etcd.client(0)).await;
     }
 }
 

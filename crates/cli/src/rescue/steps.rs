@@ -259,8 +259,12 @@ fn word(path: &Path) -> String {
     quote(&path.to_string_lossy())
 }
 
-/// Makes a text one word for a shell.
+/// Makes a text one word for a shell. `shlex` would also quote each flag with a value.
 fn quote(text: &str) -> String {
-    let word = shlex::Quoter::new().allow_nul(true).quote(text);
-    word.expect("only a NUL byte can be refused").into_owned()
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:=,@+%".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
 }
