@@ -391,9 +391,13 @@ impl Round<'_> {
         self.site.start(old.host, "new");
         poll("the old member is refused", || {
             let log = self.site.hosts.log(old.host);
-            ["cluster ID mismatch", "another cluster"]
-                .iter()
-                .any(|it| log[earlier..].contains(it))
+            [
+                "cluster ID mismatch",
+                "another cluster",
+                "from before that restore",
+            ]
+            .iter()
+            .any(|it| log[earlier..].contains(it))
         });
         self.write();
         self.site.hosts.put_volume(old.host, &new.path);
