@@ -110,6 +110,9 @@ pub fn compare(etcd: f64, ours: f64, unit: &str) -> String {
     if etcd.is_nan() {
         return format!("{}{unit}", number(ours));
     }
+    if etcd == 0.0 {
+        return format!("0 → {}{unit}", number(ours));
+    }
     let ratio = number(ours / etcd);
     format!("{} → {}{unit} ({ratio}x)", number(etcd), number(ours))
 }
