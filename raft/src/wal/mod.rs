@@ -51,7 +51,6 @@ mod shared;
 mod store;
 mod tail;
 mod term_starts;
-mod throttle;
 mod writer;
 
 pub(crate) use self::{

@@ -14,7 +14,6 @@ use super::{
     record::MARK_LEN,
     segment::{self, Active, SegmentStart},
     shared::Shared,
-    throttle::Throttle,
 };
 use crate::{
     status::{FULL_DISK_RETRY, PanicGuard},
@@ -55,10 +54,6 @@ pub fn run(writer: &Mutex<Writer>, shared: &Shared) {
     }
     drop(turn);
     loop {
-        let pause = writer.lock().throttle.pause();
-        if let Some(pause) = pause {
-            std::thread::sleep(pause);
-        }
         let round = writer.lock().round();
         match round {
             Ok(due) if shared.wait_for_work(due) => {}
@@ -126,7 +121,6 @@ pub struct Writer {
     pub(super) is_inline: bool,
     /// When the disk was last slow.
     slow: Option<Instant>,
-    throttle: Throttle,
     /// The directory lock that keeps other processes out, held until the log is closed.
     lock: Option<Box<dyn Send>>,
 }
@@ -146,7 +140,6 @@ impl Writer {
             batch_started: Instant::now(),
             is_inline: false,
             slow: None,
-            throttle: Throttle::default(),
             lock: Some(opened.lock),
         }
     }
@@ -195,7 +188,7 @@ impl Writer {
     /// segment. Otherwise returns false, and the writer thread has to write the batch.
     pub fn try_write_inline(&mut self) -> bool {
         // If a spare segment is needed, leave the batch to the writer thread, which creates it.
-        if !self.batch.ops.is_empty() || self.wants_spare() || self.throttle.pause().is_some() {
+        if !self.batch.ops.is_empty() || self.wants_spare() {
             return false;
         }
         let inner = self.shared.inner.lock();
@@ -261,13 +254,6 @@ impl Writer {
                 self.slow = Some(Instant::now());
             }
             self.slow.take_if(|slow| slow.elapsed() > SLOW_FOR);
-            let entries = self
-                .batch
-                .ops
-                .iter()
-                .filter(|it| matches!(it.0, Op::Append(_)));
-            self.throttle
-                .synced(self.batch_started, took, entries.count());
             self.observer.log_written(bytes, took);
             failpoint!("raftAfterSave");
             self.batch.finish(Ok(()));
