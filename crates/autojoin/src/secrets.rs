@@ -15,7 +15,7 @@ use tokio::{task::spawn_blocking, time::Instant};
 
 /// The defaults of etcd and of the chart, and the token in etcd's manual.
 const WELL_KNOWN: [&str; 4] = ["", "etcd-cluster", "etcd-cluster-k8s", "etcd-cluster-1"];
-/// The previous release understands only the token itself. It gets that for so long after its call.
+/// A caller that sends the token without a proof understands only that form, and gets it for this long.
 const ANSWER_IN_KIND: Duration = Duration::from_secs(30);
 
 /// The secrets of this process.

@@ -42,7 +42,7 @@ impl Heartbeat {
 
 impl Timeline {
     /// Whether a server has written to the timeline in the last two minutes. Its other files count
-    /// too, because the previous release writes no heartbeat.
+    /// too, because a timeline may have no heartbeat.
     #[must_use]
     pub fn is_written(&self, now: DateTime<Utc>) -> bool {
         let fulls = self.fulls.iter();

@@ -50,7 +50,7 @@ const MISSING: &str = "the file is missing";
 pub struct Repository {
     store: Store,
     folder: Path,
-    /// A second folder that is read and pruned, if earlier versions used another one.
+    /// The folder's escaped name, if that differs. Backups under it are also read and pruned.
     escaped: Option<Path>,
     /// Set once a listing has shown that the credentials allow only that second folder.
     is_confined: AtomicBool,

@@ -12,7 +12,7 @@ pub enum DeprecatedFlag {
 }
 
 const RENAMED: [(&str, &str); 19] = [
-    // A second name of our own flag, which the release afb52450 accepts.
+    // A second name of our own flag.
     ("sternpost-patrol-rate", "sternpost-scrub-rate"),
     (
         "experimental-watch-progress-notify-interval",

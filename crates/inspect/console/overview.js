@@ -18,7 +18,7 @@ const figure = (title, value, ...more) => card(title, h("div", { class: "figure"
 const minutesSince = (time) => number(Math.max(0, Math.round((Date.now() / 1000 - time) / 60)));
 const backupLine = (text, severity) => ({ summary: [{ title: "Backups", text, severity }] });
 
-/** The server's lines in the doctor's order. The previous release, which may answer, has none. */
+/** The server's lines in the doctor's order. During an upgrade, the answer may have none. */
 function summary(state, listed) {
   const [members, ...rest] = state.summary ?? [{ title: "Members", text: "unknown" }];
   const lines = [members, ...(listed.summary ?? backupLine("unknown").summary), ...rest];

@@ -20,7 +20,7 @@ pub struct Origin {
     pub feature_level: u32,
 }
 
-/// Reads the origin of a snapshot; `None` if etcd or an earlier version wrote the file.
+/// Reads the origin of a snapshot; `None` if the file has no valid row for its own state, as in etcd's files.
 pub fn origin(file: &File) -> anyhow::Result<Option<Origin>> {
     let row = file.value(META, ORIGIN)?;
     let Some(origin) = row.and_then(|row| SnapshotOrigin::decode(&row[..]).ok()) else {

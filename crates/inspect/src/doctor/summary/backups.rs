@@ -37,7 +37,7 @@ pub struct Restorable {
     pub gaps: usize,
     /// Why the default restore doesn't yield the newest state that was backed up.
     pub problem: Option<&'static str>,
-    /// Whether the member has tried to plan the default restore. The previous release doesn't.
+    /// Whether the member has tried to plan the default restore. During an upgrade, some members may not.
     pub is_planned: bool,
     encrypted: u64,
     plaintext: u64,
