@@ -99,14 +99,15 @@ fn memory_use(method: &Method) -> Use {
 }
 
 /// Refuses a call if its connection holds too much, or has no place in the pool. The bytes of its request
-/// are already charged.
+/// are already charged. `message` is that request, once it has arrived.
 pub fn check_memory(
     account: &ConnectionMemory,
     method: &Method,
     request_bytes: usize,
+    message: Option<&[u8]>,
 ) -> Result<(), Status> {
     let used_for = memory_use(method);
-    let is_vital = || request_bytes <= CALL_BYTES && is_vital(&method.path);
+    let is_vital = || request_bytes <= CALL_BYTES && is_vital(&method.path, message);
     if !account.takes_place() && !is_vital() {
         AdmissionEvent::MemoryRefused.count();
         return Err(ApiError::TooManyConnections.into());
@@ -157,7 +158,7 @@ impl Call {
     pub fn record_request(&self, message: &Bytes) -> Result<(), Status> {
         self.state.lock().recorder.record_request(message);
         self.hold(message.len());
-        check_memory(&self.account, &self.method, message.len())
+        check_memory(&self.account, &self.method, message.len(), Some(message))
     }
 
     /// The spans of the call, if it is sampled.

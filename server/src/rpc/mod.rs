@@ -256,7 +256,7 @@ impl RpcServer {
             let user = Box::new(move || credentials.as_ref()?.resolved_user().cloned());
             recorder.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
         }
-        let checked = call::check_memory(&connection.account, method, 0)
+        let checked = call::check_memory(&connection.account, method, 0, None)
             .and_then(|()| self.check(method, headers, deadline));
         if let Err(status) = checked {
             recorder.finish(status.code());

@@ -76,7 +76,7 @@ impl RequestBody {
         self.pinned = Some(self.call.account.charge(Use::Pinned, all - passed));
         // A refusal would end all watches of a stream. No ordinary request of a stream is that large.
         if !method.client_streams || all - passed > SMALL_MESSAGE_BYTES {
-            check_memory(&self.call.account, method, all)?;
+            check_memory(&self.call.account, method, all, None)?;
         }
         self.withheld.extend_from_slice(&data);
         if passed == 0 {

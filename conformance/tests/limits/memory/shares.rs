@@ -33,6 +33,7 @@ async fn get(client: &Client, key: &str, range_end: &str) -> Result<(), Status> 
 async fn operate(endpoint: &str) -> Result<(), Status> {
     let mut client = Client::connect(endpoint).await;
     client.maintenance.status(pb::StatusRequest {}).await?;
+    get(&client, "health", "").await?;
     let members = pb::MemberListRequest::default();
     client.cluster.member_list(members).await?;
     let renewal = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 1 }]);
