@@ -64,7 +64,7 @@ impl MemoryShares {
     pub fn of(limit: u64) -> Self {
         let limit = limit.max(LIMIT_MIN);
         let cache = (limit / 32 * 3).min(96 * MIB);
-        let values = (limit / 32).min(128 * MIB);
+        let values = (limit / 32).min(64 * MIB);
         let rest = limit - PROGRAM - caches(cache, values);
         let shared = (rest - WORK_BASE) / 4 * 3;
         let (pool, writes) = (shared.min(POOL_MAX), limit / 32);
@@ -99,7 +99,7 @@ impl MemoryShares {
         [
             ("program", PROGRAM),
             ("caches", caches(self.cache, self.values)),
-            ("pool", self.shared),
+            ("pool and lasting state", self.shared),
             ("reserve", Self::reserve_of(self.pool)),
             ("writes", self.writes),
             ("work", self.work),
