@@ -13,6 +13,7 @@ use super::{
     segment::{self, Active, SPARE, Segment, SegmentStart},
     shared::{InlineWriterGuard, Inner, Shared},
     tail::{CACHE_BYTES_MAX, Tail},
+    throttle::Throttle,
     writer::{self, Opened, Writer},
 };
 use crate::{
@@ -92,6 +93,7 @@ impl Wal {
                 follows: false,
                 inline_task: false,
                 is_low_on_space: false,
+                throttle: Throttle::default(),
                 limit: Limit::NONE,
                 vote: marks.vote,
                 committed: marks.committed,
@@ -308,6 +310,11 @@ impl Wal {
     pub fn has_stored(&self, id: LogId) -> bool {
         let entry = EntryRun::of_entry(&self.shared.inner.lock().index, id.index);
         entry.and_then(|entry| entry.read_id(&*self.shared.files).ok()) == Some(id)
+    }
+
+    /// Whether the volume seems to limit its requests.
+    pub fn is_throttled(&self) -> bool {
+        self.shared.inner.lock().throttle.is_limited()
     }
 
     /// Whether the disk has no space for the next segment, or the log is stuck at its limit.

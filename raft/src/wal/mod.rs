@@ -51,6 +51,7 @@ mod shared;
 mod store;
 mod tail;
 mod term_starts;
+mod throttle;
 mod writer;
 
 pub(crate) use self::{

@@ -9,6 +9,7 @@ use super::{
     marks::Op,
     record,
     tail::{CACHE_BYTES_ALONE_MAX, Tail},
+    throttle::Throttle,
 };
 use crate::{
     status::WriteTracker,
@@ -52,6 +53,7 @@ pub(super) struct Inner {
     /// The disk has no space for the next segment.
     pub(super) is_low_on_space: bool,
     pub(super) limit: Limit,
+    pub(super) throttle: Throttle,
     /// The last vote known to be durable.
     pub(super) vote: Option<Vote>,
     /// The last committed hint known to be durable.

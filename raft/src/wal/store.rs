@@ -259,6 +259,11 @@ impl LogStore {
         self.wal.is_low_on_space()
     }
 
+    /// Whether the volume seems to limit its requests.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.wal.is_throttled()
+    }
+
     /// The free space of the log's volume, if it is known.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         self.wal.free_bytes()

@@ -254,6 +254,7 @@ impl Writer {
                 self.slow = Some(Instant::now());
             }
             self.slow.take_if(|slow| slow.elapsed() > SLOW_FOR);
+            (self.shared.inner.lock().throttle).synced(self.batch_started, took);
             self.observer.log_written(bytes, took);
             failpoint!("raftAfterSave");
             self.batch.finish(Ok(()));
