@@ -42,6 +42,7 @@ mod restore;
 mod same_limit;
 mod small_defragment;
 mod snapshot;
+mod soak;
 mod stats;
 mod workloads;
 
@@ -99,6 +100,7 @@ fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("capped", || capped::section(options));
     run.asynchronous("hot-keys", || hot_keys::section(options));
     run.asynchronous("same-limit", || same_limit::section(options));
+    run.asynchronous("soak", || soak::section(options));
     for set in &real_data::DATA_SETS {
         run.asynchronous(set.name, || set.section(options));
     }

@@ -14,6 +14,7 @@ pub const TABLE: &[&str] = &[
     "capped",
     "hot-keys",
     "same-limit",
+    "soak",
     "pods",
     "watch-lat",
     "api-server",
