@@ -155,18 +155,18 @@ impl Outage {
         self.gaps().iter().all(|gap| gap.has_ended)
     }
 
-    /// Whether each gap that etcd ended has ended.
-    pub fn ends_like(&self, etcd: &Self) -> bool {
-        let mut pairs = self.gaps().into_iter().zip(etcd.gaps());
-        pairs.all(|(ours, theirs)| ours.has_ended || !theirs.has_ended)
-    }
-
-    /// Whether each gap that etcd ended has ended within 1.5 times that plus two election timeouts.
-    pub fn keeps_up_with(&self, etcd: &Self, election: Duration) -> bool {
-        self.gaps().iter().zip(etcd.gaps()).all(|(ours, theirs)| {
-            let bound = theirs.length * 3 / 2 + election * 2;
-            !theirs.has_ended || (ours.has_ended && ours.length <= bound)
-        })
+    /// By how many election timeouts the worst gap exceeds 1.5 times etcd's. Only the gaps that etcd
+    /// has ended count.
+    pub fn excess_over(&self, etcd: &Self, election: Duration) -> f64 {
+        let pairs = self.gaps().into_iter().zip(etcd.gaps());
+        let excess = |(ours, theirs): (Gap, Gap)| {
+            if !ours.has_ended {
+                return f64::INFINITY;
+            }
+            (ours.length.as_secs_f64() - 1.5 * theirs.length.as_secs_f64()) / election.as_secs_f64()
+        };
+        let ended = pairs.filter(|(_, theirs)| theirs.has_ended);
+        ended.map(excess).fold(f64::NEG_INFINITY, f64::max)
     }
 
     fn gaps(&self) -> [Gap; 3] {

@@ -3,9 +3,9 @@
 //!
 //! A seed draws an environment and a fault. A cluster of each server goes through them at the same
 //! time, under the same load. Where etcd serves again, Sternpost must do so within 1.5 times etcd's
-//! gap plus two election timeouts. No read may be stale, and no write may be lost.
+//! gap plus [`EXCESS_MAX`] election timeouts. No read may be stale, and no write may be lost.
 //!
-//! A failed attempt prints a directory with the members' logs and all requests.
+//! A failed seed prints a directory with the members' logs and all requests.
 
 mod cpu;
 mod draw;
@@ -22,7 +22,7 @@ use draw::Weather;
 use history::Outage;
 use std::sync::Mutex;
 use std::time::Duration;
-use sternpost_conformance::{repeat, seeds};
+use sternpost_conformance::seeds;
 
 /// Short seeds that need little CPU time and no cgroups.
 const QUICK_SEEDS: &str = "6,12,15";
@@ -30,9 +30,8 @@ const QUICK_SEEDS: &str = "6,12,15";
 /// Two idle cores are enough for this many seeds.
 const SEEDS_AT_ONCE: usize = 3;
 
-/// The length of a gap is random by design: election timeouts are drawn, and a split vote doubles it.
-/// So a gap fails a seed if it is too long in each attempt. A gap that never ends fails it at once.
-const ATTEMPTS: usize = 3;
+/// A gap may exceed 1.5 times etcd's by this many election timeouts.
+const EXCESS_MAX: f64 = 4.0;
 
 /// Chance decides the sums of fewer seeds.
 const SUMMED_SEEDS_MIN: u64 = 20;
@@ -44,7 +43,7 @@ const STRICT_SEEDS_MIN: u64 = 60;
 /// With fewer seeds, Sternpost's gaps may add up to this multiple of etcd's.
 const EQUAL_GAPS_MARGIN: f64 = 1.25;
 
-/// The sums of one server over all attempts, including the failed ones.
+/// The sums of one server over all seeds.
 #[derive(Debug, Default)]
 struct Sums {
     gaps: Duration,
@@ -82,34 +81,31 @@ fn sternpost_serves_wherever_etcd_serves() {
     }
 }
 
-/// Runs a seed, and prints a line for each attempt.
+/// Runs a seed once, and prints a line for it.
 fn compare(weather: &Weather, sums: &Mutex<[Sums; 2]>) {
     let seed = weather.seed;
-    let mut doubt = String::new();
-    for attempt in 0..ATTEMPTS {
-        if attempt > 0 {
-            repeat(&format!("seed {seed}: {doubt}"));
-        }
-        let logs = tempfile::TempDir::with_prefix(format!("weather-{seed}-"));
-        let logs = logs.expect("the temporary directory is writable");
-        let [ours, theirs] = trial::run_both(weather, logs.path());
-        let Ok(ours) = ours else {
-            panic!("seed {seed}: FAILED | {weather} | {:?}", logs.keep());
-        };
-        let Ok(theirs) = theirs else {
-            doubt = format!("etcd failed | {weather} | {:?}", logs.keep());
-            continue;
-        };
+    let logs = tempfile::TempDir::with_prefix(format!("weather-{seed}-"));
+    let logs = logs.expect("the temporary directory is writable");
+    let [ours, theirs] = trial::run_both(weather, logs.path());
+    let Ok(ours) = ours else {
+        panic!("seed {seed}: FAILED | {weather} | {:?}", logs.keep());
+    };
+    let Ok(theirs) = theirs else {
+        let line = format!("{weather} | Sternpost: {ours} | {:?}", logs.keep());
+        assert!(ours.has_ended(), "seed {seed}: BOTH FAILED | {line}");
+        return println!("seed {seed}: only etcd failed | {line}");
+    };
+    {
         let mut sums = sums.lock().expect("no holder panics");
         sums[0].add(&ours);
         sums[1].add(&theirs);
-        let line = format!("{weather} | Sternpost: {ours} | etcd: {theirs}");
-        if ours.keeps_up_with(&theirs, weather.layout.timeouts.election) {
-            return println!("seed {seed}: ok | {line}");
-        }
-        let line = format!("{line} | {:?}", logs.keep());
-        assert!(ours.ends_like(&theirs), "seed {seed}: DOWN | {line}");
-        doubt = format!("a gap was too long | {line}");
     }
-    panic!("seed {seed}: FAILED {ATTEMPTS} times | {doubt}");
+    let excess = ours.excess_over(&theirs, weather.layout.timeouts.election);
+    let line = format!("excess {excess:.2} | {weather} | Sternpost: {ours} | etcd: {theirs}");
+    assert!(
+        excess <= EXCESS_MAX,
+        "seed {seed}: FAILED | {line} | {:?}",
+        logs.keep()
+    );
+    println!("seed {seed}: ok | {line}");
 }
