@@ -150,11 +150,22 @@ impl Format for MemorySize {
     }
 }
 
-/// Parses a number of bytes as the memory limit does, without its minimum.
+/// Parses a number of bytes as the memory limit does, without its minimum. The crate `parse-size` would
+/// refuse Kubernetes' `.5Gi`, and read `1 2G` as 12 GB.
 pub fn bytes(text: &str) -> Option<u64> {
-    let bytes = parse_size::parse_size(text.trim()).ok();
-    // Sums of a few sizes must not overflow.
-    bytes.filter(|bytes| *bytes < 10_u64.pow(18))
+    let text = text.trim().to_ascii_lowercase();
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = &text[number.len()..];
+    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let (base, prefix) = match unit.strip_suffix('i') {
+        Some(prefix) => (1024_f64, prefix),
+        None => (1000.0, unit),
+    };
+    let power = ["", "k", "m", "g", "t"]
+        .iter()
+        .position(|it| *it == prefix)?;
+    let bytes = number.trim_end().parse::<f64>().ok()? * base.powi(power as i32);
+    (0.0..1e18).contains(&bytes).then_some(bytes.ceil() as u64)
 }
 
 #[cfg(test)]
@@ -163,7 +174,7 @@ mod tests {
 
     #[test]
     fn sizes_have_units() {
-        for text in ["512MiB", "512Mi", " 512 mib", "0.5Gi", "536870912"] {
+        for text in ["512MiB", "512Mi", " 512 mib", "0.5Gi", ".5Gi", "536870912"] {
             assert_eq!(MemorySize::parse(text), Ok(512 * MIB), "{text}");
         }
         assert_eq!(MemorySize::parse("2GB"), Ok(2_000_000_000));
@@ -174,7 +185,7 @@ mod tests {
                 .to_string()
                 .contains("128MiB")
         );
-        for text in ["", "Mi", "-1Gi", "1Xi", "inf", "1e30", "1é", "50%"] {
+        for text in ["", "Mi", "-1Gi", "1Xi", "inf", "1e30", "1é", "50%", "1 2G"] {
             assert!(MemorySize::parse(text).is_err(), "{text}");
         }
     }

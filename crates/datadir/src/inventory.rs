@@ -298,4 +298,14 @@ mod tests {
         let refused = check_vacant(dir.path()).unwrap_err().to_string();
         assert!(refused.contains("/var may contain one"), "{refused}");
     }
+
+    #[test]
+    fn a_directory_with_a_packed_snapshot_is_not_vacant() {
+        let dir = tempfile::tempdir().unwrap();
+        let (zlib, legacy_lz4) = (&b"\x78\x9c"[..], &b"\x02\x21\x4c\x18"[..]);
+        for (head, is_vacant) in [(zlib, false), (legacy_lz4, false), (b"%PDF-1.7", true)] {
+            fs::write(dir.path().join("file"), head).unwrap();
+            assert_eq!(check_vacant(dir.path()).is_ok(), is_vacant, "{head:?}");
+        }
+    }
 }

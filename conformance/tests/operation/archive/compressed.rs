@@ -129,14 +129,19 @@ async fn an_intact_snapshot_is_restored_or_the_error_says_how_to_unpack_it() {
         BackupTool::default().done(&restore);
         shell("rm -r data");
     }
-    for pack in ["tar -cf FILE backup.db", "tar -czf FILE backup.db"] {
-        shell(pack);
+    for pack in [
+        "tar -cf FILE backup.db",
+        "tar -czf FILE backup.db",
+        "base64 <backup.db >FILE",
+        r"LC_ALL=C sed 's/$/\r/' <backup.db >FILE",
+    ] {
+        shell(&format!("{pack} && rm backup.db"));
         let errors = BackupTool::default().fails(&restore);
-        assert!(errors.contains("the format tar: unpack it"), "{errors}");
+        assert!(!errors.contains("damaged"), "{errors}");
+        shell(errors.rsplit('`').nth(1).expect(&errors));
+        assert!(
+            fs::read(path("backup.db")).is_ok_and(|it| it == saved),
+            "{pack}"
+        );
     }
-    shell(r"LC_ALL=C sed 's/$/\r/' <backup.db >FILE && rm backup.db");
-    let errors = BackupTool::default().fails(&restore);
-    assert!(!errors.contains("damaged"), "{errors}");
-    shell(errors.rsplit('`').nth(1).expect(&errors));
-    assert!(fs::read(path("backup.db")).is_ok_and(|it| it == saved));
 }

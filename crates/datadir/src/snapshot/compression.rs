@@ -5,7 +5,7 @@
 
 use super::{
     frames::{Codec, Frames},
-    packing::{HEAD_BYTES, ZIP_MAGIC, is_bolt, packed_format},
+    packing::{HEAD_BYTES, Packed, ZIP_MAGIC, is_bolt},
 };
 use anyhow::{anyhow, bail, ensure};
 use flate2::read::DeflateDecoder;
@@ -47,8 +47,8 @@ pub fn expand(file: File) -> anyhow::Result<File> {
 pub(super) fn expand_up_to(file: File, bytes_max: u64) -> anyhow::Result<File> {
     let mut head = [0; HEAD_BYTES];
     file.read_at(&mut head, 0)?;
-    if let Some(format) = packed_format(&head) {
-        bail!("the file has the format {format}: {UNPACK}");
+    if let Some(packed) = Packed::of(&head) {
+        bail!("the file is {packed}");
     }
     if head.starts_with(ZIP_MAGIC) {
         let found = unzip(file, bytes_max)?;
@@ -59,8 +59,8 @@ pub(super) fn expand_up_to(file: File, bytes_max: u64) -> anyhow::Result<File> {
     }
     let mut content = Frames::new(file)?;
     let head = read_head(&mut content)?;
-    match packed_format(&head) {
-        Some(format) => bail!("the decompressed file has the format {format}: {UNPACK}"),
+    match Packed::of(&head) {
+        Some(packed) => bail!("the decompressed file is {packed}"),
         None if is_bolt(&head) => copy_snapshot(head, content, bytes_max),
         None => bail!("the compressed file is damaged or not a snapshot: {UNPACK}"),
     }
@@ -172,6 +172,7 @@ fn no_space(error: impl Display) -> NoSpace {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
     use std::io::Seek as _;
     use sternpost_bolt::Writer;
 
@@ -280,18 +281,20 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_are_named_and_not_called_damage() {
+    fn other_formats_are_named_with_their_command() {
         let tar = [&[b'a'; 257][..], b"ustar"].concat();
-        for (file, format) in [
-            (&b"age-encryption.org/v1\n"[..], "age"),
-            (b"-----BEGIN AGE ENCRYPTED FILE-----\n", "age"),
-            (b"\xfd7zXZ\0\0", "xz"),
-            (b"BZh91AY&SY", "bz2"),
-            (b"\x04\x22\x4d\x18", "lz4"),
-            (&tar, "tar"),
+        for (file, command) in [
+            (&b"age-encryption.org/v1\n"[..], "`age -d"),
+            (b"-----BEGIN AGE ENCRYPTED FILE-----\n", "`age -d"),
+            (b"\xfd7zXZ\0\0", "`xz -d"),
+            (b"BZh91AY&SY", "`bzip2 -d"),
+            (b"\x04\x22\x4d\x18", "`lz4 -d"),
+            (&tar, "`tar -x"),
+            (STANDARD.encode(content()).as_bytes(), "`base64 -d"),
+            (STANDARD.encode(FILES[2]).as_bytes(), "`base64 -d"),
         ] {
             for refused in [refusal(file), refusal(&zstd(file))] {
-                let is_named = refused.ends_with(&format!("the format {format}: {UNPACK}"));
+                let is_named = refused.contains(command) && !refused.contains("damaged");
                 assert!(is_named, "{refused}");
             }
         }

@@ -1,6 +1,6 @@
 //! Reads a snapshot file, or the database file of a stopped etcd member.
 
-use super::{compression::expand, packing::has_crlf};
+use super::{compression::expand, packing::Packed};
 use crate::takeover::placeholder::is_placeholder;
 use anyhow::anyhow;
 use aws_lc_rs::digest;
@@ -176,9 +176,7 @@ fn check_digest(name: &str, file: &fs::File, bytes: u64) -> anyhow::Result<()> {
 }
 
 fn crlf_error(name: &str, file: &fs::File) -> Option<anyhow::Error> {
-    let repair = r"LC_ALL=C sed 's/\r$//' <FILE >backup.db";
-    has_crlf(file)
-        .then(|| anyhow!("{name}: its line ends were changed to CRLF: repair it with `{repair}`"))
+    Packed::with_crlf(file).map(|packed| anyhow!("{name}: the file is {packed}"))
 }
 
 fn digests(file: &fs::File, bytes: u64) -> std::io::Result<(Vec<u8>, digest::Digest)> {

@@ -1,7 +1,7 @@
 //! Fuzz targets: arbitrary rows as an etcd snapshot, and arbitrary bytes as a compressed one.
 
 use super::{
-    Compactions, File, compression::expand_up_to, hash_kv, import, packing::has_crlf, status,
+    Compactions, File, compression::expand_up_to, hash_kv, import, packing::Packed, status,
 };
 use std::{collections::BTreeMap, fs, os::unix::fs::FileExt as _};
 use sternpost_bolt::Writer;
@@ -63,7 +63,7 @@ pub fn fuzz_compression(data: &[u8]) {
     let bytes_max = data.len() as u64 + 4096;
     let file = tempfile::tempfile().expect("the temporary directory is writable");
     file.write_all_at(data, 0).expect("the file is ours");
-    has_crlf(&file);
+    let _ = Packed::with_crlf(&file);
     if let Ok(expanded) = expand_up_to(file, bytes_max) {
         assert!(expanded.metadata().expect("the file is open").len() <= bytes_max);
     }
