@@ -7,6 +7,7 @@
 
 use super::rocks_fault::fault_of_text;
 use crate::error::Fault;
+use rustix::io::Errno;
 use std::{
     ffi::{CStr, CString, c_char},
     fs::File,
@@ -43,13 +44,21 @@ pub fn verify_file(path: &Path) -> Result<(), Fault> {
         }),
         _ => Ok(()),
     };
-    verified.map_err(|error| {
-        let text = format!("{}: {error}", path.display());
-        match error.kind() {
-            ErrorKind::InvalidData | ErrorKind::UnexpectedEof => Fault::DamagedFiles(text),
-            _ => Fault::Backend(text),
-        }
-    })
+    verified.map_err(|error| read_fault(path, &error))
+}
+
+/// A file that the disk can't read is damaged, like one with wrong bytes.
+fn read_fault(path: &Path, error: &io::Error) -> Fault {
+    let text = format!("{}: {error}", path.display());
+    let is_wrong = matches!(
+        error.kind(),
+        ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+    );
+    if is_wrong || Errno::from_io_error(error) == Some(Errno::IO) {
+        Fault::DamagedFiles(text)
+    } else {
+        Fault::Backend(text)
+    }
 }
 
 fn verify_table(path: &Path) -> Result<(), Fault> {
@@ -139,6 +148,13 @@ mod tests {
 
     /// A table's footer is mostly padding.
     const TABLE_FOOTER_BYTES: usize = 53;
+
+    #[test]
+    fn an_error_of_the_disk_is_damage_but_a_lack_of_descriptors_is_not() {
+        let fault = |errno: Errno| read_fault(Path::new("1.blob"), &errno.into());
+        assert!(matches!(fault(Errno::IO), Fault::DamagedFiles(_)));
+        assert!(matches!(fault(Errno::MFILE), Fault::Backend(_)));
+    }
 
     /// The files of a checkpoint in `dir` that have this extension.
     fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
