@@ -43,7 +43,6 @@ use bytes::Bytes;
 use prost::Message as _;
 use std::{
     collections::BTreeSet,
-    fmt::Write as _,
     sync::{Arc, atomic::AtomicU64},
 };
 use sternpost_proto::{
@@ -469,13 +468,8 @@ impl From<Fault> for SearchEnd {
 }
 
 fn invalid(key: &[u8], detail: &str) -> Fault {
-    let mut place = String::from("row ");
-    for byte in key {
-        // Writing to a string can't fail.
-        let _ = write!(place, "{byte:02x}");
-    }
     Fault::Corrupt {
-        place,
+        place: format!("row {}", hex::encode(key)),
         detail: detail.to_owned(),
     }
 }

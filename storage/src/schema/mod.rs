@@ -18,7 +18,6 @@ pub(crate) mod rows;
 pub(crate) mod varint;
 
 use crate::error::Fault;
-use std::fmt::Write as _;
 
 /// The format that the store is written in. The rows of lower formats are valid in this one too.
 pub(crate) const FORMAT: u32 = 4;
@@ -54,15 +53,8 @@ impl Family {
 
 /// Returns the fault for an invalid row.
 pub(crate) fn corrupt(family: Family, key: &[u8], detail: &str) -> Fault {
-    let mut place = String::with_capacity(family.name().len() + 1 + key.len() * 2);
-    place.push_str(family.name());
-    place.push(' ');
-    for byte in key {
-        // Writing to a string can't fail.
-        let _ = write!(place, "{byte:02x}");
-    }
     Fault::Corrupt {
-        place,
+        place: format!("{} {}", family.name(), hex::encode(key)),
         detail: detail.to_owned(),
     }
 }
