@@ -22,7 +22,7 @@ const MERGED_BYTES_MAX: usize = 16 << 10;
 
 /// Where events come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum EventSource {
     /// They were just published.
     New,
     /// They were read from the history.
@@ -81,7 +81,7 @@ impl SubAssign for Load {
 #[derive(Default)]
 pub struct Queue {
     items: VecDeque<Item>,
-    /// Indexed by [`Origin`].
+    /// Indexed by [`EventSource`].
     loads: [Load; 2],
     notices: usize,
     is_between_fragments: bool,
@@ -95,7 +95,7 @@ enum Item {
 struct QueuedEvents {
     part: Arc<Part>,
     watch_ids: Vec<i64>,
-    origin: Origin,
+    origin: EventSource,
     /// 0 if the next item has the same encoded events.
     event_bytes: usize,
 }
@@ -118,7 +118,7 @@ impl Queue {
     }
 
     /// The amount of the queued events of one origin.
-    pub fn load_from(&self, origin: Origin) -> Load {
+    pub fn load_from(&self, origin: EventSource) -> Load {
         self.loads[origin as usize]
     }
 
@@ -159,7 +159,7 @@ impl Queue {
         &mut self,
         mut watch_ids: impl ExactSizeIterator<Item = i64>,
         part: &Arc<Part>,
-        origin: Origin,
+        origin: EventSource,
     ) -> Load {
         let ids_max = MERGED_BYTES_MAX.div_ceil(FIELDS_BYTES + part.encoded.len());
         let mut grown = Load::of_watches(watch_ids.len(), part);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     fn push(queue: &mut Queue, watch_ids: &[i64], part: &Arc<Part>) -> Load {
-        queue.push_events(watch_ids.iter().copied(), part, Origin::New)
+        queue.push_events(watch_ids.iter().copied(), part, EventSource::New)
     }
 
     /// Empties the queue. Returns the header revision and the watch IDs of each item.
@@ -293,7 +293,7 @@ mod tests {
         }
         queue.push_notice(Notice::default());
         push(&mut queue, &[4], &other);
-        queue.push_events([5].into_iter(), &other, Origin::History);
+        queue.push_events([5].into_iter(), &other, EventSource::History);
         assert_eq!(queue.load().events, 5);
         let expected: [&[i64]; 5] = [&[1, 2], &[3], &[0], &[4], &[5]];
         assert_eq!(drain(&mut queue).1, expected);

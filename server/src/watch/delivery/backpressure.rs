@@ -4,7 +4,7 @@
 //! client that pauses keeps its watches. Evicted events are read from the history again.
 
 use super::{Delivery, SessionKey};
-use crate::watch::queue::{Load, Origin};
+use crate::watch::queue::{EventSource, Load};
 use std::cmp::Reverse;
 
 /// A turn may exceed a queue's limit by this multiple of `Limits::queue_bytes`. It needs more space
@@ -110,11 +110,11 @@ impl Delivery {
 
     /// Whether a stream's queue has space for more events of this origin. Each origin has its own
     /// limit, so that a watcher that catches up doesn't stall the synced watchers of its stream.
-    pub(super) fn has_space(&self, key: SessionKey, origin: Origin) -> bool {
+    pub(super) fn has_space(&self, key: SessionKey, origin: EventSource) -> bool {
         let load = self.sessions[key as usize].queue.load_from(origin);
         let overrun = match origin {
-            Origin::New => 0,
-            Origin::History => TURN_OVERRUN_FACTOR * self.limits.queue_bytes,
+            EventSource::New => 0,
+            EventSource::History => TURN_OVERRUN_FACTOR * self.limits.queue_bytes,
         };
         self.fits(load.bytes().saturating_sub(overrun), load.revisions)
     }

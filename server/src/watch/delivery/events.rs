@@ -4,7 +4,7 @@ use super::{Delivery, auth_state};
 use crate::watch::{
     backlog::{Backlog, ReadAhead},
     encode::{EventBatch, MissingPrevious, Part, Payload},
-    queue::Origin,
+    queue::EventSource,
     registry::{Form, Recipient},
     session::End,
 };
@@ -118,8 +118,8 @@ impl Delivery {
             for alike in members.chunk_by(|one, next| share_response(one, next, revision)) {
                 match self.encode_for(&alike[0], &mut batch, &hits, &mut memo) {
                     Some([]) => {}
-                    Some(parts) if self.has_space(alike[0].session, Origin::New) => {
-                        self.send(alike, parts, Origin::New)
+                    Some(parts) if self.has_space(alike[0].session, EventSource::New) => {
+                        self.send(alike, parts, EventSource::New)
                     }
                     _ => self.fall_behind(alike, revision),
                 }
@@ -130,7 +130,7 @@ impl Delivery {
 
     /// Lets synced watchers of one stream get the events from `revision` on from the history.
     fn fall_behind(&mut self, recipients: &[Recipient], revision: i64) {
-        let has_space = self.has_space(recipients[0].session, Origin::New);
+        let has_space = self.has_space(recipients[0].session, EventSource::New);
         for recipient in recipients {
             self.registry.advance(recipient.key, revision);
             if has_space {
@@ -173,7 +173,12 @@ impl Delivery {
     }
 
     /// Queues encoded events for one watcher, or for several that pass [`share_response`].
-    pub(super) fn send(&mut self, recipients: &[Recipient], parts: &[Arc<Part>], origin: Origin) {
+    pub(super) fn send(
+        &mut self,
+        recipients: &[Recipient],
+        parts: &[Arc<Part>],
+        origin: EventSource,
+    ) {
         for recipient in recipients.iter().filter(|it| it.progress_notify) {
             self.registry.get_mut(recipient.key).quiet = false;
         }

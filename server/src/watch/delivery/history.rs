@@ -6,7 +6,7 @@
 
 use super::{Delivery, SessionKey, events::Memo};
 use crate::watch::{
-    queue::Origin,
+    queue::EventSource,
     registry::{Selector, Watch, WatcherKey},
     response::Notice,
     session::End,
@@ -104,7 +104,7 @@ impl Delivery {
             let watch = &self.registry.get(key).watch;
             let matches = turn.matches(&watch.selector);
             if !matches.is_empty() {
-                if !self.has_space(watch.session, Origin::History) {
+                if !self.has_space(watch.session, EventSource::History) {
                     self.stall(key);
                     continue;
                 }
@@ -115,7 +115,7 @@ impl Delivery {
                 match self.encode_for(&recipient, &mut batch, hits, memo) {
                     None => continue,
                     Some([]) => {}
-                    Some(parts) => self.send(&[recipient], parts, Origin::History),
+                    Some(parts) => self.send(&[recipient], parts, EventSource::History),
                 }
             }
             self.complete(key, turn.to);

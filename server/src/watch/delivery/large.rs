@@ -5,7 +5,7 @@ use crate::{
     error::ApiError,
     watch::{
         large::{Demand, Locations, Outcome, Share},
-        queue::Origin,
+        queue::EventSource,
         registry::{Selector, WatcherKey},
         response::Notice,
     },
@@ -79,8 +79,8 @@ impl Delivery {
         let recipient = self.registry.recipient(key);
         match outcome {
             Outcome::Ready(parts) if parts.is_empty() => self.complete(key, revision),
-            Outcome::Ready(parts) if self.has_space(recipient.session, Origin::History) => {
-                self.send(&[recipient], parts, Origin::History);
+            Outcome::Ready(parts) if self.has_space(recipient.session, EventSource::History) => {
+                self.send(&[recipient], parts, EventSource::History);
                 self.complete(key, revision);
             }
             Outcome::Ready(_) => self.stall(key),
