@@ -104,9 +104,11 @@ caught() {
     grep -qE '^test .*(result:|\.\.\.) FAILED' "$1"
 }
 
-# The first operation with a difference, or the first failed test.
+# The first operation with a difference, or the first failed test and its reason.
 found() {
-    grep -m1 -oE '^seed [0-9]+ operation [0-9]+ .*:$' "$1" || grep -m1 -oE '^test [^ ]+ \.\.\. FAILED' "$1" || true
+    grep -m1 -oE '^seed [0-9]+ operation [0-9]+ .*:$' "$1" && return
+    grep -m1 -oE '^test [^ ]+ \.\.\. FAILED' "$1" | tr '\n' ' '
+    grep -m1 -A1 ' panicked at ' "$1" | sed 's/.* panicked at //' | tr '\n' ' ' | cut -c -200
 }
 
 mkdir -p "$work"
