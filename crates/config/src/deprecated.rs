@@ -12,7 +12,7 @@ pub enum DeprecatedFlag {
 }
 
 const RENAMED: [(&str, &str); 19] = [
-    // A second name of our own flag.
+    // A second name of our own flag. It is released, so users' command lines have it.
     ("sternpost-patrol-rate", "sternpost-scrub-rate"),
     (
         "experimental-watch-progress-notify-interval",

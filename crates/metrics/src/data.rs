@@ -52,6 +52,7 @@ families! {
         scrub_rounds: counter("sternpost_scrub_rounds_total");
         /// Instances of damaged data that scrubs or outgoing snapshots have found.
         scrub_damages: counter("sternpost_scrub_damages_total");
+        // These names are released, so users' alerts have them.
         /// The same as sternpost_scrub_bytes, under a second name.
         patrol_bytes: gauge("sternpost_patrol_bytes");
         /// The same as sternpost_scrub_rounds_total, under a second name.
