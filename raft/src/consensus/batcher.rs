@@ -20,10 +20,7 @@ use openraft::{
     raft::{WriteOption, WriteResult},
 };
 use std::{sync::Arc, time::Duration};
-use tokio::{
-    sync::{mpsc, watch},
-    time::{Instant, sleep_until},
-};
+use tokio::sync::{mpsc, watch};
 
 /// The maximum number of batches merged into one append. A higher number would only delay the first
 /// batch.
@@ -32,10 +29,6 @@ const JOINED_MAX: usize = 64;
 /// The pause before each append while the storage engine is stalling writes. Proposals are
 /// throttled before they enter the log, because after that they must be applied regardless.
 const STALL_PAUSE: Duration = Duration::from_millis(10);
-
-/// The time between appends on a volume that limits its requests (`wal/throttle.rs`). A sync needs two
-/// requests, so this leaves half of the smallest volumes' 500 a second to the store.
-const SPACING: Duration = Duration::from_millis(8);
 
 /// How long a shutdown waits for proposals in flight. In a single-member cluster they finish within
 /// milliseconds. Without this limit, a member that has no quorum would wait forever.
@@ -64,24 +57,18 @@ impl Batcher {
     pub(crate) async fn run(mut self) {
         let mut pending = FuturesUnordered::new();
         let mut batches = Vec::with_capacity(JOINED_MAX);
-        let mut paused_until = None;
         loop {
             tokio::select! {
                 biased;
                 () = stopped(&mut self.stop) => break,
                 Some(()) = pending.next(), if !pending.is_empty() => {}
-                () = async { sleep_until(paused_until.unwrap_or_else(Instant::now)).await },
-                    if paused_until.is_some() => paused_until = None,
-                received = self.proposals.recv_many(&mut batches, JOINED_MAX), if paused_until.is_none() => {
+                received = self.proposals.recv_many(&mut batches, JOINED_MAX) => {
                     if received == 0 {
                         break;
                     }
                     // A new leader waits too, because `window` doesn't count its predecessor's entries.
                     if !self.leadership.borrow().leads {
                         batches.drain(..).for_each(|batch| forward(&self.forward, &self.counters, batch));
-                    }
-                    if gains_by_pause(&batches, pending.len()) && self.log.is_throttled() {
-                        paused_until = Some(Instant::now() + SPACING);
                     }
                     for batch in join(batches.drain(..)) {
                         if let Some(written) = self.submit(batch).await {
@@ -123,13 +110,6 @@ impl Batcher {
             }
         })
     }
-}
-
-/// Whether more proposals would share the next append if it came later. A lone writer waits for each
-/// answer, and a full round of batches can't grow.
-fn gains_by_pause(batches: &[Vec<Data>], appends_in_flight: usize) -> bool {
-    let proposals: usize = batches.iter().map(Vec::len).sum();
-    (1..JOINED_MAX).contains(&batches.len()) && proposals + appends_in_flight > 1
 }
 
 /// Regroups batches into appends of up to `APPEND_BYTES_MAX` bytes each.
@@ -216,16 +196,6 @@ mod tests {
             .iter()
             .map(|size| Data::from_encoded(vec![0; *size].into()))
             .collect()
-    }
-
-    #[test]
-    fn only_concurrent_writers_gain_by_a_pause() {
-        let singles = |count| vec![batch(&[1]); count];
-        assert!(gains_by_pause(&singles(2), 0) && gains_by_pause(&singles(1), 1));
-        assert!(gains_by_pause(&[batch(&[1, 1])], 0));
-        assert!(!gains_by_pause(&singles(1), 0), "a lone writer");
-        assert!(!gains_by_pause(&singles(JOINED_MAX), 0), "a backlog");
-        assert!(!gains_by_pause(&[], 2), "all were forwarded");
     }
 
     #[test]

@@ -135,6 +135,11 @@ impl ConnectionMemory {
         account.map_or(0, |it| it.bytes[of as usize].load(Relaxed) as usize)
     }
 
+    /// What the connection's running calls hold, without its streams and responses.
+    pub fn call_bytes(&self) -> usize {
+        (self.bytes(Use::Request)).saturating_sub(self.bytes(Use::Standing))
+    }
+
     /// Records how many bytes the socket has sent and received in total.
     pub fn set_moved(&self, bytes: u64) {
         self.0.iter().for_each(|it| it.moved.store(bytes, Relaxed));

@@ -3,7 +3,7 @@
 use super::{
     LocalMember, MethodPolicy,
     codec::Reply,
-    policy::{is_vital, method_policy},
+    policy::{is_vital, may_read_health, method_policy},
     recorder::CallRecorder,
 };
 use crate::{
@@ -107,7 +107,9 @@ pub fn check_memory(
     message: Option<&[u8]>,
 ) -> Result<(), Status> {
     let used_for = memory_use(method);
-    let is_vital = || request_bytes <= CALL_BYTES && is_vital(&method.path, message);
+    // Any range looks like a probe until its request arrives, but a probe has a connection of its own.
+    let is_probe = || may_read_health(&method.path, message) && account.call_bytes() <= CALL_BYTES;
+    let is_vital = || request_bytes <= CALL_BYTES && (is_vital(&method.path) || is_probe());
     if !account.takes_place() && !is_vital() {
         AdmissionEvent::MemoryRefused.count();
         return Err(ApiError::TooManyConnections.into());

@@ -74,14 +74,16 @@ pub fn reads_data(path: &str) -> bool {
     )
 }
 
-/// The range that `etcdctl endpoint health` reads, which many liveness probes run.
-const HEALTH_RANGE: &[u8] = b"\x0a\x06health";
+/// Whether a call may be the read of `etcdctl endpoint health`, which many liveness probes run.
+/// `message` is the request, once it has arrived.
+pub fn may_read_health(path: &str, message: Option<&[u8]>) -> bool {
+    path == "/etcdserverpb.KV/Range" && message.is_none_or(|it| it == b"\x0a\x06health")
+}
 
-/// Whether a call may use the memory reserve: keep-alives, health checks, and operators' calls with
-/// their logins. `message` is the request, once it has arrived.
-pub fn is_vital(path: &str, message: Option<&[u8]>) -> bool {
+/// Whether this method may use the memory reserve: keep-alives, health checks, and operators' calls
+/// with their logins.
+pub fn is_vital(path: &str) -> bool {
     !needs_cluster(path)
-        || path == "/etcdserverpb.KV/Range" && message.is_none_or(|it| it == HEALTH_RANGE)
         || path.starts_with("/etcdserverpb.Cluster/")
         || path.starts_with("/sternpostpb.")
         || ["/LeaseKeepAlive", "/Alarm", "/Compact", "/Authenticate"]

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     error::message_too_large,
-    memory::{MemoryReservation, SMALL_MESSAGE_BYTES, UnreadRefused, Use},
+    memory::{CALL_BYTES, MemoryReservation, SMALL_MESSAGE_BYTES, UnreadRefused, Use},
 };
 use bytes::{Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
@@ -68,6 +68,7 @@ impl RequestBody {
             _ => all - self.frames.unfinished(),
         };
         if passed == all && self.withheld.is_empty() {
+            self.pinned = None;
             return Ok(data);
         }
         // The buffer of a large request grows in steps, and tonic copies it.
@@ -99,7 +100,13 @@ impl Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         while let Some(body) = &mut this.body {
-            let data = match ready!(Pin::new(body).poll_frame(cx)) {
+            let polled = Pin::new(body).poll_frame(cx);
+            if polled.is_pending() && !this.call.method.client_streams {
+                // A call whose request never comes holds its memory in vain.
+                let pin = || this.call.account.charge(Use::Pinned, CALL_BYTES);
+                this.pinned.get_or_insert_with(pin);
+            }
+            let data = match ready!(polled) {
                 Some(Ok(frame)) => this.receive(frame.into_data().unwrap_or_default())?,
                 Some(Err(error))
                     if error.source().is_some_and(<dyn Error>::is::<UnreadRefused>) =>

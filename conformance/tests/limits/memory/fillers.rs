@@ -122,6 +122,25 @@ pub fn connections(endpoint: &str) -> Vec<Http2Connection> {
     std::iter::from_fn(served).collect()
 }
 
+/// Begins 4,000 calls whose requests never come. Returns once the server has read all their headers.
+pub fn late_requests(endpoint: &str, path: &str) -> Vec<Http2Connection> {
+    let begin = |calls| {
+        let mut connection = Http2Connection::connect(endpoint, &[]).expect("it listens");
+        for _ in 0..calls {
+            connection.begin(path).expect("it is sent");
+        }
+        let ping = frame(http2::PING, 0, 0, &[0; 8]);
+        connection.send(&ping).expect("it is sent");
+        connection.read_until(http2::PING).expect("an answer");
+        connection
+    };
+    [[250; 12].as_slice(), &[20; 50]]
+        .concat()
+        .into_iter()
+        .map(begin)
+        .collect()
+}
+
 /// Creates watches of long keys on one stream, until one is refused.
 pub async fn watches(client: &Client) -> Streaming<pb::WatchResponse> {
     let (requests, receiver) = tokio::sync::mpsc::channel(1);

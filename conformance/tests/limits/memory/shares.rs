@@ -65,6 +65,26 @@ async fn connections_beyond_their_share_serve_only_operators_until_there_is_room
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ranges_whose_requests_never_come_leave_the_reserve_to_operators() {
+    let target = start();
+    fillers::grant(&target.client().await, 1).await.unwrap();
+    let _open = fillers::connections(target.endpoint());
+    let _late = fillers::late_requests(target.endpoint(), "/etcdserverpb.KV/Range");
+    operate(target.endpoint()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
+async fn vital_calls_whose_requests_never_come_are_ended() {
+    let target = start();
+    fillers::grant(&target.client().await, 1).await.unwrap();
+    let _open = fillers::connections(target.endpoint());
+    let _late = fillers::late_requests(target.endpoint(), "/etcdserverpb.Maintenance/Status");
+    let is_served = || async { operate(target.endpoint()).await.ok() };
+    wait::until_async("operators get through", PATIENCE, is_served).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: make conformance"]
 async fn leases_beyond_their_share_are_refused_until_some_end() {
     let mut target = start();
