@@ -95,8 +95,10 @@ async fn measure(setup: Setup, caps: Caps, has_housekeeping: bool, options: &Opt
     let volumes = [caps; MEMBERS]
         .map(|caps| Volume::create(caps).expect("this section needs root and cgroups"));
     let cluster = start(setup, &volumes);
-    let leader = cluster.wait_leader().await;
-    let connections = (0..CONNECTIONS).map(|_| cluster.client(leader)).collect();
+    cluster.wait_leader().await;
+    let connections = (0..CONNECTIONS)
+        .map(|nth| cluster.client(nth % MEMBERS))
+        .collect();
     let (keys, rate) = (options.keys.unwrap_or(KEYS), options.rate.unwrap_or(RATE));
     let make = move |number: u64| put(CONTENT.key(number % keys), CONTENT.value(number));
     let updates = Calls::Updates(Arc::new(make), Arc::default());

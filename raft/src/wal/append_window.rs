@@ -53,8 +53,8 @@ impl AppendWindow {
         self.holds.subscribe()
     }
 
-    /// Waits until `commands` fit into the window and into `log`. The caller keeps the permit until
-    /// they are applied or discarded.
+    /// Waits until `commands` have their turn (`throttle.rs`), and fit into the window and into `log`. The
+    /// caller keeps the permit until they are applied or discarded.
     pub(crate) fn reserve(
         &self,
         commands: &[Data],
@@ -70,6 +70,9 @@ impl AppendWindow {
             if let Some(holds) = holds {
                 // Boxed, so that this rare case doesn't enlarge the future of every append.
                 let _ = Box::pin(tokio::time::timeout(HOLD_MAX, holds.closed())).await;
+            }
+            if let Some(turn) = log.turn_to_append() {
+                Box::pin(tokio::time::sleep_until(turn.into())).await;
             }
             let permit = window.clone().acquire_many_owned(bytes as u32).await;
             // The other holders of permits may not have reached the log yet.

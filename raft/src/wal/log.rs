@@ -22,7 +22,7 @@ use crate::{
 };
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use std::{io, ops::Range, sync::Arc, thread};
+use std::{io, ops::Range, sync::Arc, thread, time::Instant};
 use tokio::sync::{Notify, oneshot, watch};
 
 /// The maximum size of one file read, unless a single entry is larger.
@@ -312,9 +312,9 @@ impl Wal {
         entry.and_then(|entry| entry.read_id(&*self.shared.files).ok()) == Some(id)
     }
 
-    /// Whether the volume seems to limit its requests.
-    pub fn is_throttled(&self) -> bool {
-        self.shared.inner.lock().throttle.is_limited()
+    /// When a leader's append may begin, if the volume limits its requests.
+    pub fn turn_to_append(&self) -> Option<Instant> {
+        (self.shared.inner.lock().throttle).turn(Instant::now)
     }
 
     /// Whether the disk has no space for the next segment, or the log is stuck at its limit.

@@ -35,7 +35,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
     vec,
 };
 use sternpost_proto::internal::TermSpan;
@@ -259,9 +259,9 @@ impl LogStore {
         self.wal.is_low_on_space()
     }
 
-    /// Whether the volume seems to limit its requests.
-    pub(crate) fn is_throttled(&self) -> bool {
-        self.wal.is_throttled()
+    /// When a leader's append may begin, if the volume limits its requests.
+    pub(super) fn turn_to_append(&self) -> Option<Instant> {
+        self.wal.turn_to_append()
     }
 
     /// The free space of the log's volume, if it is known.

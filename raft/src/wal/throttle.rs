@@ -1,21 +1,29 @@
-//! Detects a volume that limits its requests.
+//! Spaces a leader's appends on a volume that limits its requests.
 //!
 //! Such a volume syncs quickly until a period's requests are used up, and then stalls until the next
-//! period. The log syncs as often as it can, so it alone would use them up. A leader that finds this
-//! pattern spaces its appends (`consensus/batcher.rs`), which also spaces the syncs of its followers.
+//! period. The logs sync as often as they can, so they alone would use them up. A leader that finds
+//! this pattern lets its appends begin only in *turns*, so that they share a sync on every member.
+//!
+//! A limit on the CPU time causes the same pattern, and larger batches help there too. Turns only slow
+//! down writers that each wait for their answer, so they end once nobody arrives late in a pause.
 
 use std::time::{Duration, Instant};
 
-/// A sync that takes this long has stalled.
+/// The time between turns. A sync needs two requests, so this leaves half of the smallest volumes' 500
+/// a second to the store.
+const SPACING: Duration = Duration::from_millis(8);
+/// A sync is quick below half of the spacing, and has stalled from this time on.
 const STALL: Duration = Duration::from_millis(20);
 /// A stall continues a series if it follows the last one within this time, and after this many quick
 /// syncs. A disk that is always slow spaces the syncs by itself.
 const PERIOD_MAX: Duration = Duration::from_millis(250);
 const QUICK_MIN: u32 = 4;
 /// A series of this many stalls shows a limit.
-const STALLS_MIN: u32 = 6;
-/// Spacing hides the limit, so the finding lasts this long after the last series.
-const REMEMBERED_FOR: Duration = Duration::from_secs(120);
+const STALLS_MIN: u32 = 4;
+/// Turns hide the limit, so they last this long after the last series.
+const SPACED_FOR: Duration = Duration::from_secs(120);
+/// Turns end after this many pauses in a row in whose second half no append has arrived.
+const VAIN_PAUSES_MAX: u32 = 6;
 
 /// What the syncs have shown about the volume.
 #[derive(Default)]
@@ -23,15 +31,21 @@ pub(super) struct Throttle {
     last_stall_end: Option<Instant>,
     quick_since: u32,
     stalls: u32,
-    limited_until: Option<Instant>,
+    turns: Option<Turns>,
+}
+
+struct Turns {
+    until: Instant,
+    next: Instant,
+    /// The pauses that have begun since the last late arrival.
+    pauses: u32,
 }
 
 impl Throttle {
     /// Records a sync.
     pub(super) fn synced(&mut self, start: Instant, took: Duration) {
-        self.limited_until.take_if(|until| *until <= start);
         if took < STALL {
-            self.quick_since = self.quick_since.saturating_add(1);
+            self.quick_since = (self.quick_since).saturating_add(u32::from(took < SPACING / 2));
             return;
         }
         let is_periodic = self
@@ -40,45 +54,84 @@ impl Throttle {
         if !is_periodic || self.quick_since < QUICK_MIN {
             self.stalls = 0;
         }
-        self.stalls = self.stalls.saturating_add(1);
+        self.stalls += 1;
         (self.last_stall_end, self.quick_since) = (Some(start + took), 0);
-        if self.stalls >= STALLS_MIN && self.limited_until.replace(start + REMEMBERED_FOR).is_none()
-        {
-            tracing::info!(
-                "the log's syncs stall periodically; concurrent writes now share fewer syncs"
-            );
+        if self.stalls == STALLS_MIN {
+            self.stalls = 0;
+            self.turns = Some(Turns {
+                until: start + SPACED_FOR,
+                next: start + took,
+                pauses: 0,
+            });
         }
     }
 
-    /// Whether the volume seemed to limit its requests at the last sync.
-    pub(super) fn is_limited(&self) -> bool {
-        self.limited_until.is_some()
+    /// The turn of an append that is ready now, unless it may begin at once.
+    pub(super) fn turn(&mut self, now: impl FnOnce() -> Instant) -> Option<Instant> {
+        let turns = self.turns.as_mut()?;
+        let now = now();
+        if turns.next <= now {
+            turns.next = now.max(turns.next + SPACING);
+            turns.pauses += 1;
+        }
+        if now < turns.next && turns.next < now + SPACING / 2 {
+            turns.pauses = 0;
+        }
+        self.turns
+            .take_if(|it| it.until <= now || it.pauses > VAIN_PAUSES_MAX);
+        self.turns.as_ref().map(|it| it.next)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
-    /// The finding at a quick sync, `later` than ten rounds of these numbers of syncs and their times.
-    fn is_limited(round: &[(u32, u64)], later: Duration) -> bool {
+    const MILLI: Duration = Duration::from_millis(1);
+    const LIMITED: [(u32, u32); 2] = [(25, 1), (1, 75)];
+
+    /// The state and the time after ten rounds of these numbers of syncs, with their milliseconds.
+    fn after(round: &[(u32, u32)]) -> (Throttle, Instant) {
         let (mut throttle, mut now) = (Throttle::default(), Instant::now());
         for (count, millis) in round.repeat(10) {
-            for took in (0..count).map(|_| Duration::from_millis(millis)) {
+            for took in (0..count).map(|_| MILLI * millis) {
                 throttle.synced(now, took);
                 now += took;
             }
         }
-        throttle.synced(now + later, Duration::ZERO);
-        throttle.is_limited()
+        (throttle, now)
     }
 
     #[test]
-    fn only_a_volume_that_has_lately_stalled_periodically_counts_as_limited() {
-        let (limited, now) = ([(25, 1), (1, 75)], Duration::ZERO);
-        assert!(is_limited(&limited, now));
-        assert!(!is_limited(&limited, REMEMBERED_FOR), "long ago");
-        assert!(!is_limited(&[(1, 30)], now), "always slow");
-        assert!(!is_limited(&[(900, 1), (1, 75)], now), "rare stalls");
+    fn only_a_volume_that_has_lately_stalled_periodically_gets_turns() {
+        let has_turns = |round: &[(u32, u32)], later| {
+            let (mut throttle, now) = after(round);
+            throttle.turn(|| now + later).is_some()
+        };
+        assert!(has_turns(&LIMITED, MILLI));
+        assert!(!has_turns(&LIMITED, SPACED_FOR), "long ago");
+        assert!(!has_turns(&[(1, 30)], MILLI), "always slow");
+        assert!(!has_turns(&[(5, 10), (1, 30)], MILLI), "never quick");
+        assert!(!has_turns(&[(900, 1), (1, 75)], MILLI), "rare stalls");
+    }
+
+    #[test]
+    fn appends_at_a_steady_rate_share_their_turns() {
+        let (mut throttle, now) = after(&LIMITED);
+        let turn = |nth| throttle.turn(|| now + MILLI * nth).expect("it is spaced");
+        let turns: BTreeSet<_> = (1..1000).map(turn).collect();
+        assert_eq!(turns.len(), 126);
+    }
+
+    #[test]
+    fn turns_end_for_writers_that_wait_for_their_answers() {
+        let (mut throttle, mut now) = after(&LIMITED);
+        let mut waits = 0;
+        while let [Some(turn), _] = [1, 2].map(|nth| throttle.turn(|| now + MILLI * nth)) {
+            (now, waits) = (turn, waits + 1);
+            assert!(waits <= VAIN_PAUSES_MAX);
+        }
+        assert!(waits > 0);
     }
 }
