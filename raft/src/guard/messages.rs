@@ -39,7 +39,7 @@ impl Guard {
         }
         founding::admit(self, caller)?;
         if is_removed(&self.parts.reads, caller.from) {
-            return Err(Refusal::Removed);
+            return Err(self.removal());
         }
         let (level, supported) = (
             self.parts.reads.view().feature_level(),
@@ -49,6 +49,16 @@ impl Guard {
             Err(Refusal::FeatureLevel { level, supported })
         } else {
             Ok(())
+        }
+    }
+
+    /// The answer to a removed member. While this member may still give way to the caller's cluster, the
+    /// news would stop both sides.
+    fn removal(&self) -> Refusal {
+        if *self.may_have_rival.borrow() {
+            Refusal::Undecided
+        } else {
+            Refusal::Removed
         }
     }
 

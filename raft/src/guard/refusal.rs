@@ -19,6 +19,8 @@ pub(crate) enum Refusal {
     Removed,
     #[error("the caller was removed, and has writes that this member lacks")]
     RemovedWithWrites,
+    #[error("the member is still starting, and looks for another cluster on its hosts")]
+    Undecided,
     #[error(
         "the cluster has feature level {level}, but the caller supports up to {supported}: run a newer version there"
     )]

@@ -369,6 +369,10 @@ async fn a_forced_member_has_left_the_old_history_before_it_answers() {
         node.endpoint()
             .admit_call(&second(), &history(1, FIRST_ID, last))
     };
+    // It may yet give way to the old members, who must then still run.
+    node.endpoint().guard().may_have_rival.send_replace(true);
+    assert!(matches!(admit(5), Err(PeerError::Unreachable(_))));
+    node.endpoint().guard().may_have_rival.send_replace(false);
     assert_eq!(admit(5), Err(PeerError::Removed));
     assert_eq!(admit(6), Err(PeerError::RemovedWithWrites));
     // The old members have elected a leader in term 2, which is also the forced term.

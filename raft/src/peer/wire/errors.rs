@@ -29,9 +29,10 @@ impl From<Refusal> for PeerError {
             Refusal::Removed => Self::Removed,
             Refusal::RemovedWithWrites => Self::RemovedWithWrites,
             Refusal::OtherCluster { .. } => Self::OtherCluster(text),
-            Refusal::Starting | Refusal::PrefersAnother | Refusal::Stopping => {
-                Self::Unreachable(text)
-            }
+            Refusal::Starting
+            | Refusal::Undecided
+            | Refusal::PrefersAnother
+            | Refusal::Stopping => Self::Unreachable(text),
             Refusal::Stopped(_) => Self::Broken(text),
             _ => Self::Refused(text),
         }
