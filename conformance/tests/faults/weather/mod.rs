@@ -30,8 +30,10 @@ const QUICK_SEEDS: &str = "6,12,15";
 /// Two idle cores are enough for this many seeds.
 const SEEDS_AT_ONCE: usize = 3;
 
-/// A gap may exceed 1.5 times etcd's by this many election timeouts.
-const EXCESS_MAX: f64 = 4.0;
+/// A gap may exceed 1.5 times etcd's by this many election timeouts, because those are drawn at random.
+/// Of the seeds 1 to 60 on two busy cores, five have an excess: 0.2, 0.6, 1.4, 1.5 and 2.6. If that tail
+/// is exponential, chance fails one run of 60 seeds in 20.
+const EXCESS_MAX: f64 = 6.0;
 
 /// Chance decides the sums of fewer seeds.
 const SUMMED_SEEDS_MIN: u64 = 20;
