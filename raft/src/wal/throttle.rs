@@ -5,7 +5,7 @@
 //! this pattern lets its appends begin only in *turns*, so that they share a sync on every member.
 //!
 //! A limit on the CPU time causes the same pattern, and larger batches help there too. Turns only slow
-//! down writers that each wait for their answer, so they end once nobody arrives late in a pause.
+//! down writers that each wait for their answer, so they end unless appends arrive all through a pause.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ const QUICK_MIN: u32 = 4;
 const STALLS_MIN: u32 = 4;
 /// Turns hide the limit, so they last this long after the last series.
 const SPACED_FOR: Duration = Duration::from_secs(120);
-/// Turns end after this many pauses in a row in whose second half no append has arrived.
+/// Turns end after this many pauses in a row that lack an arrival in one of their halves.
 const VAIN_PAUSES_MAX: u32 = 6;
 
 /// What the syncs have shown about the volume.
@@ -37,7 +37,9 @@ pub(super) struct Throttle {
 struct Turns {
     until: Instant,
     next: Instant,
-    /// The pauses that have begun since the last late arrival.
+    /// Whether an append has arrived in the first half of the current pause.
+    has_early: bool,
+    /// The pauses that have begun since the last one with an arrival in each half.
     pauses: u32,
 }
 
@@ -61,6 +63,7 @@ impl Throttle {
             self.turns = Some(Turns {
                 until: start + SPACED_FOR,
                 next: start + took,
+                has_early: false,
                 pauses: 0,
             });
         }
@@ -72,9 +75,11 @@ impl Throttle {
         let now = now();
         if turns.next <= now {
             turns.next = now.max(turns.next + SPACING);
-            turns.pauses += 1;
+            (turns.has_early, turns.pauses) = (false, turns.pauses + 1);
         }
-        if now < turns.next && turns.next < now + SPACING / 2 {
+        if now + SPACING / 2 <= turns.next {
+            turns.has_early = true;
+        } else if turns.has_early {
             turns.pauses = 0;
         }
         self.turns
@@ -126,12 +131,14 @@ mod tests {
 
     #[test]
     fn turns_end_for_writers_that_wait_for_their_answers() {
-        let (mut throttle, mut now) = after(&LIMITED);
-        let mut waits = 0;
-        while let [Some(turn), _] = [1, 2].map(|nth| throttle.turn(|| now + MILLI * nth)) {
-            (now, waits) = (turn, waits + 1);
-            assert!(waits <= VAIN_PAUSES_MAX);
+        for returns in [[1, 2], [5, 6]] {
+            let (mut throttle, mut now) = after(&LIMITED);
+            let mut waits = 0;
+            while let [Some(turn), _] = returns.map(|nth| throttle.turn(|| now + MILLI * nth)) {
+                (now, waits) = (turn, waits + 1);
+                assert!(waits <= VAIN_PAUSES_MAX, "{returns:?}");
+            }
+            assert!(waits > 0);
         }
-        assert!(waits > 0);
     }
 }
