@@ -397,6 +397,7 @@ async fn run_member(
     for listener in sockets.metrics {
         transport.listen(listener, handlers.metrics.clone(), ListenerClass::Probes)?;
     }
+    let rivals = gates.rivals.clone();
     let why = tokio::select! {
         prepared = prepare(&services, supervisor, gates) => match prepared {
             Ok(()) => None,
@@ -425,7 +426,7 @@ async fn run_member(
     };
     match &why {
         ExitReason::Signal(signal) => report::signal(*signal),
-        ExitReason::Removed => report::removed(),
+        ExitReason::Removed => note_removal(&rivals).await,
         ExitReason::Restart(_) => {}
     }
     let leaving = supervisor.filter(|_| matches!(why, ExitReason::Signal(_)));
@@ -441,6 +442,14 @@ async fn run_member(
         stop_signal::exit_now();
     }
     Ok(why)
+}
+
+/// This exit is etcd's, but a rival among the removers also stops later starts.
+async fn note_removal(rivals: &RivalCheck) {
+    report::removed();
+    if let Err(error) = rivals.look_at_remover().await {
+        tracing::warn!("{error}");
+    }
 }
 
 /// Waits until the process has received two signals in all. The first lets a shutdown finish.

@@ -7,6 +7,7 @@ use sternpost_conformance::binaries;
 const FORCE: &str = "--force-new-cluster";
 const IGNORED: &str = "ignoring --force-new-cluster";
 const REPLACED: &str = "data is from before that restore";
+const REMOVED: &str = "along with a majority of its peers";
 const SIBLING: &str = "but another cluster runs at";
 
 impl Site {
@@ -85,6 +86,23 @@ fn an_old_majority_stays_stopped_once_it_has_seen_the_restored_cluster() {
         site.written.pop();
         site.assert_keys(1);
     }
+}
+
+#[test]
+fn an_old_majority_stays_stopped_once_a_forced_member_has_removed_it() {
+    let mut site = Site::saved(3);
+    site.kill_all();
+    site.start_forced(0);
+    site.write(0);
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    (1..3).for_each(|nth| site.wait_logged(nth, REMOVED));
+
+    site.kill_all();
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    (1..3).for_each(|nth| site.wait_refused(nth, REMOVED, 2));
+    site.kill_all();
+    site.start_forced(1);
+    site.wait_refused(1, REMOVED, 3);
 }
 
 #[test]

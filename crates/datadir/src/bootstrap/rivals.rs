@@ -5,7 +5,11 @@
 //! sees the other. Old members that start later give way to the new cluster. A marker keeps the loser
 //! stopped, or it would serve while its rival restarts.
 
-use super::{DataDir, others::PATIENCE, round::Round};
+use super::{
+    DataDir,
+    others::PATIENCE,
+    round::{Round, is_majority},
+};
 use anyhow::{anyhow, bail};
 use std::{
     cmp::Reverse,
@@ -36,6 +40,7 @@ pub fn leave_behind<'a>(dir: &Path, urls: impl IntoIterator<Item = &'a String>) 
 }
 
 /// The check of one start.
+#[derive(Clone)]
 pub struct RivalCheck {
     node: RaftNode,
     transport: GrpcTransport,
@@ -99,12 +104,37 @@ impl RivalCheck {
         Ok(())
     }
 
+    /// Call this once the member is removed. If its remover has left out a majority of the voters, as a
+    /// forced member does, that majority could serve again while the remover is down.
+    pub async fn look_at_remover(&self) -> anyhow::Result<()> {
+        let (own, peers) = (self.own_list().await?, self.node.other_peer_urls().await);
+        let removes_majority = |it: &MembersResponse| {
+            let is_left_out = |id| {
+                !it.members
+                    .iter()
+                    .flat_map(|it| &it.node)
+                    .any(|it| it.id == id)
+            };
+            it.cluster_id == own.cluster_id
+                && is_left_out(own.member_id)
+                && is_majority(&own, is_left_out)
+        };
+        let round = Round::ask(&self.transport, &peers, self.limit, removes_majority).await;
+        round.find(removes_majority).map_or(Ok(()), |url| {
+            Err(self.give_way(&format!(
+                "the cluster at {url} has removed this member along with a majority of its peers"
+            )))
+        })
+    }
+
+    async fn own_list(&self) -> anyhow::Result<MembersResponse> {
+        let (endpoint, caller) = (self.node.endpoint(), Caller::new(0, 0, 0));
+        Ok(endpoint.members(&caller, MembersRequest::default()).await?)
+    }
+
     /// Of new clusters that start together, the one with the newest data stays.
     async fn look_at_old_hosts(&self, hosts: &[String]) -> anyhow::Result<()> {
-        let (endpoint, end) = (self.node.endpoint(), Instant::now() + PATIENCE);
-        let own = endpoint
-            .members(&Caller::new(0, 0, 0), MembersRequest::default())
-            .await?;
+        let (end, own) = (Instant::now() + PATIENCE, self.own_list().await?);
         let rank = |it: &MembersResponse| {
             let timeline = it.undecided.filter(|_| it.members.len() == 1)?;
             Some((

@@ -55,10 +55,8 @@ impl Round {
 
     /// Whether more than half of the voters that `list` names have answered.
     pub(super) fn has_quorum(&self, list: &MembersResponse) -> bool {
-        let voters = list.members.iter().filter(|it| !it.is_learner);
-        let voters = Vec::from_iter(voters.filter_map(|it| Some(it.node.as_ref()?.id)));
         let answer = |id| self.find(|it| (it.cluster_id, it.member_id) == (list.cluster_id, id));
-        2 * voters.iter().filter_map(|id| answer(*id)).count() > voters.len()
+        is_majority(list, |id| answer(id).is_some())
     }
 
     /// A silent URL that accepts connections: its process is starting, or pauses.
@@ -67,6 +65,13 @@ impl Round {
         let nth = accepted.iter().position(|it| *it)?;
         Some(&self.silent[nth])
     }
+}
+
+/// Whether more than half of the voters that `list` names have an ID that `matches`.
+pub(super) fn is_majority(list: &MembersResponse, matches: impl Fn(u64) -> bool) -> bool {
+    let voters = list.members.iter().filter(|it| !it.is_learner);
+    let voters = Vec::from_iter(voters.filter_map(|it| Some(it.node.as_ref()?.id)));
+    2 * voters.iter().filter(|id| matches(**id)).count() > voters.len()
 }
 
 async fn accepts(url: &str) -> bool {
