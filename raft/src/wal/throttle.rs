@@ -134,7 +134,7 @@ mod tests {
         for returns in [[1, 2], [5, 6]] {
             let (mut throttle, mut now) = after(&LIMITED);
             let mut waits = 0;
-            while let [Some(turn), _] = returns.map(|nth| throttle.turn(|| now + MILLI * nth)) {
+            while let [_, Some(turn)] = returns.map(|nth| throttle.turn(|| now + MILLI * nth)) {
                 (now, waits) = (turn, waits + 1);
                 assert!(waits <= VAIN_PAUSES_MAX, "{returns:?}");
             }
