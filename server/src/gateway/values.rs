@@ -78,7 +78,7 @@ impl JsonValues {
                 Ok(ScanResult::End(length)) => {
                     let value = self.take(self.scanned + length);
                     (self.pinned, self.unrefused_bytes) = (None, SMALL_MESSAGE_BYTES);
-                    return Poll::Ready(Some(Ok(value)));
+                    return Poll::Ready(Some(self.check_size(value.len()).map(|()| value)));
                 }
                 Ok(ScanResult::Incomplete) => self.scanned = self.received.len(),
                 Err(refusal) => return Poll::Ready(Some(Err(invalid_json(refusal)))),
@@ -88,8 +88,7 @@ impl JsonValues {
                 (self.received, self.scanned) = (BytesMut::new(), 0);
                 self.reservation.set(0);
             }
-            if self.received.len() > self.bytes_max {
-                let refusal = message_too_large(self.received.len(), self.bytes_max);
+            if let Err(refusal) = self.check_size(self.received.len()) {
                 return Poll::Ready(Some(Err(refusal)));
             }
             let account = &self.reservation.account;
@@ -116,6 +115,13 @@ impl JsonValues {
                 None => return Poll::Ready(Some(Err(invalid_json(JsonError::of_end())))),
             }
         }
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<(), Status> {
+        if bytes > self.bytes_max {
+            return Err(message_too_large(bytes, self.bytes_max));
+        }
+        Ok(())
     }
 
     /// Returns the first value. The rest of the body is read and discarded.
@@ -195,5 +201,7 @@ mod tests {
         let long = "[".repeat(50).leak();
         let refused = "grpc: received message larger than max (100 vs. 80)";
         assert_eq!(all(&[long, long]).await, [Err(refused.to_owned())]);
+        let end = "]".repeat(50).leak();
+        assert_eq!(all(&[long, end]).await, [Err(refused.to_owned())]);
     }
 }
