@@ -203,10 +203,9 @@ impl Supervisor {
         self.follow_tls_rollout(&survey);
         self.routes.update(&self.node.members(), &survey);
         let guard = self.node.endpoint().guard();
-        if survey
-            .removers()
-            .any(|it| guard.has_writes_missing_from(it))
-        {
+        let lack_writes = |it: &_| guard.has_writes_missing_from(it);
+        survey.ignore_idle_rivals(lack_writes);
+        if survey.removers().any(lack_writes) {
             guard.stop_instead_of_retiring();
             return std::future::pending().await;
         }

@@ -62,6 +62,14 @@ impl Survey {
             .filter_map(|it| it.removed_us_in.as_ref())
     }
 
+    /// Forgets the removals by processes that `lack_writes` of this member and don't lead. Such a process
+    /// may run on a leftover volume of a history that was given up, and must not stop a member.
+    pub fn ignore_idle_rivals(&mut self, lack_writes: impl Fn(&History) -> bool) {
+        for answer in self.answers.values_mut().filter(|it| !it.status.leads) {
+            answer.removed_us_in.take_if(|it| lack_writes(it));
+        }
+    }
+
     pub fn statuses(&self) -> impl Iterator<Item = &PeerStatus> + Clone {
         self.answers.values().map(|answer| &answer.status)
     }
@@ -70,4 +78,22 @@ impl Survey {
 /// The `https://` URL with the same host and port.
 pub fn with_tls(url: &str) -> String {
     url.replacen("http://", "https://", 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remover_that_lacks_writes_counts_only_if_it_leads() {
+        for (leads, lacks_writes, removers) in
+            [(true, true, 1), (false, false, 1), (false, true, 0)]
+        {
+            let mut survey = Survey::default();
+            let answer = survey.answers.entry(1).or_default();
+            (answer.status.leads, answer.removed_us_in) = (leads, Some(History::default()));
+            survey.ignore_idle_rivals(|_| lacks_writes);
+            assert_eq!(survey.removers().count(), removers);
+        }
+    }
 }
