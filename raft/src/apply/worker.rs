@@ -83,7 +83,8 @@ impl ApplyWorker {
         if let (Some(applied), Some(first)) = (self.machine.applied(), entries.first()) {
             assert!(
                 first.log_id.index <= applied.index + 1,
-                "no entry is skipped between chunks"
+                "no entry is skipped between chunks: {} follows {applied:?}",
+                first.log_id
             );
         }
         let stored: Result<Vec<_>, _> = entries
