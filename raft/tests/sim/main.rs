@@ -75,9 +75,10 @@ fn seeds_keep_every_promise() {
     assert!(answers >= least, "only {answers} answers");
 }
 
+/// In seed 45, a member that is catching up outlives a reverted majority.
 #[test]
 fn no_two_histories_merge() {
-    let seeds = sternpost_size::seeds("1-8", "1-500");
+    let seeds = sternpost_size::seeds("1-8,45", "1-500");
     let runs = run_all(seeds, Some(histories::NAME));
     let splits: u64 = runs.iter().map(|run| run.answers).sum();
     println!("{} seeds, {splits} with several histories", runs.len());
