@@ -9,6 +9,9 @@ use sternpost_conformance::backup_tool::BackupTool;
 /// The start of the advice to empty a volume.
 const EMPTY: &str = "empty th";
 
+/// The remedy for a copy from before a restore.
+const MOVE_AWAY: &str = "member away and add this member to it";
+
 impl World {
     /// Starts a member on any earlier copy of any volume. The operator empties it only if told to.
     pub fn start_copy(&mut self) {
@@ -18,7 +21,10 @@ impl World {
         self.hosts.put_volume(nth, copy);
         let earlier = self.hosts.log(nth).len();
         self.hosts.start(nth, &[]);
-        let is_advised = |world: &Self| world.hosts.log(nth)[earlier..].contains(EMPTY);
+        let is_advised = |world: &Self| {
+            let log = &world.hosts.log(nth)[earlier..];
+            log.contains(EMPTY) || log.contains(MOVE_AWAY)
+        };
         poll("the cluster heals or names a remedy", || {
             self.is_healthy() || is_advised(self)
         });
