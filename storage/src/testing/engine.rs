@@ -380,7 +380,10 @@ impl Engine for Machine {
     fn history(&self, from: i64, revisions_max: usize) -> Result<Vec<RevisionEvents>, Rejection> {
         let view = self.view();
         let history = answer(view.history(from, revisions_max, usize::MAX))?;
-        let short = answer(view.history(from, revisions_max, 1))?;
+        let mut short = answer(view.history(from, revisions_max, 1))?;
+        if let Some(large) = short.last_mut().filter(|it| it.events.is_empty()) {
+            large.events = read_in_parts(&view, large.revision)?;
+        }
         assert!(
             history.starts_with(&short),
             "the history with a byte limit is not a prefix of the full history"
@@ -431,6 +434,19 @@ impl Engine for Machine {
 impl fmt::Debug for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Machine with a log of {} entries", self.log.len())
+    }
+}
+
+/// The events of a revision that is too large for one read, one at a time.
+fn read_in_parts(view: &ReadView, revision: i64) -> Result<Vec<Event>, Rejection> {
+    let mut events: Vec<Event> = Vec::new();
+    loop {
+        let next = events.last().map_or(0, |it| it.revision.sub + 1);
+        let part = answer(view.revision_part(revision, next..=i64::MAX, 1))?;
+        if part.is_empty() {
+            return Ok(events);
+        }
+        events.extend(part);
     }
 }
 

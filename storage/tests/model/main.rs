@@ -273,6 +273,18 @@ fn split_batches_match_model() {
     );
 }
 
+#[test]
+fn a_revision_that_is_read_in_parts_has_all_its_events() {
+    let value = "v".repeat(5 << 20);
+    let script = format!("txn {{ put a {value}; put b 1 }} {{ }}");
+    let [Step::Apply(payloads)] = &parse(&script).unwrap()[..] else {
+        panic!("the script is one batch");
+    };
+    let mut store = Machine::in_memory(4);
+    store.apply(&Session::default().entries(payloads));
+    assert_eq!(store.history(2, 1).unwrap()[0].events.len(), 2);
+}
+
 /// This test doesn't use the model, which would be too slow for so many keys. It computes the
 /// expected counts from the key numbers instead.
 #[test]
