@@ -24,7 +24,7 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// Repeats the verification with another list alone. So a connection outlives the expiry of its
+    /// Repeats the verification with a later list alone. So a connection outlives the expiry of its
     /// certificate and the removal of its CA, as in etcd.
     fn is_revoked_by(&self, list: &Arc<Revoked>) -> bool {
         let trust = Trust {
@@ -34,7 +34,7 @@ impl Verified {
         self.trust
             .revoked
             .as_ref()
-            .is_none_or(|own| !Arc::ptr_eq(own, list))
+            .is_none_or(|own| list.is_later_than(own))
             && self.chain.split_first().is_some_and(|(leaf, others)| {
                 trust.verify(leaf, others, self.purpose, self.time).is_err()
             })
@@ -84,7 +84,10 @@ impl Connections {
     pub fn revoke(&self, list: &Arc<Revoked>) {
         let open = {
             let Listed { open, last } = &mut *self.0.lock();
-            if last.replace(list.clone()).is_some_and(|last| last == *list) {
+            if last
+                .replace(list.clone())
+                .is_some_and(|last| !list.is_later_than(&last))
+            {
                 return;
             }
             open.clone()
@@ -109,5 +112,52 @@ impl Revocable {
         }
         let why = "the certificate is revoked";
         Err(io::Error::new(io::ErrorKind::ConnectionAborted, why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{bundle::Bundle, source::FlagFile, testing::Authority, verifiers::Allowed};
+    use std::task::Waker;
+
+    /// A handshake can get a new list before [`Connections::revoke`] does.
+    #[test]
+    fn only_a_later_list_ends_a_connection() {
+        let authority = Authority::new("ca");
+        let source = [FlagFile {
+            flag: "--file".to_owned(),
+            path: "file".into(),
+        }];
+        let list = |serials| {
+            let file = authority.revoke(serials).into_bytes();
+            Arc::new(Revoked::parse(&source, &[file]).unwrap())
+        };
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = authority.sign(&key, |it| it.serial_number = Some(7.into()));
+        let connections = Connections::default();
+        connections.revoke(&list(&[7]));
+        let mut connection = connections.add(Verified {
+            chain: vec![certificate.der().clone()],
+            purpose: Purpose::Client,
+            trust: Trust {
+                bundle: Arc::new(Bundle::parse(&source, &[authority.pem().into()]).unwrap()),
+                allowed: Allowed::All,
+                revoked: Some(list(&[])),
+                lacks_list: false,
+                provider: Arc::new(rustls::crypto::aws_lc_rs::default_provider()),
+            },
+            time: UnixTime::now(),
+        });
+        let mut is_open = || {
+            connection
+                .check(&mut Context::from_waker(Waker::noop()))
+                .is_ok()
+        };
+        assert!(is_open());
+        connections.revoke(&list(&[8]));
+        assert!(is_open());
+        connections.revoke(&list(&[7]));
+        assert!(!is_open());
     }
 }

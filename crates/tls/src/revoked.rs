@@ -10,15 +10,19 @@ use super::{
     source::FlagFile,
     x509::{Certificate, encoded_name},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 use sternpost_text::pem;
 use x509_parser::{prelude::FromDer as _, revocation_list::CertificateRevocationList};
 
 /// The content of all revocation lists in a file.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Revoked {
     /// Serial numbers without leading zeros, by issuer.
     serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    parsed: Instant,
 }
 
 impl Revoked {
@@ -45,7 +49,15 @@ impl Revoked {
             of_issuer.extend(revoked.map(|one| number(one.raw_serial())));
             rest = after.trim_ascii_start();
         }
-        Ok(Self { serials })
+        Ok(Self {
+            serials,
+            parsed: Instant::now(),
+        })
+    }
+
+    /// Whether this is a later content of the file.
+    pub fn is_later_than(&self, other: &Self) -> bool {
+        self.parsed > other.parsed
     }
 
     /// Whether the serial number of a certificate is listed.
@@ -88,7 +100,7 @@ mod tests {
         let list = parse(joined.replace('\n', "\r\n").into()).unwrap();
         let sections = pem::sections(joined.as_bytes()).unwrap();
         let der = [sections[0].contents(), sections[1].contents(), b"\n"].concat();
-        assert_eq!(parse(der.clone()).unwrap(), list);
+        assert_eq!(parse(der.clone()).unwrap().serials, list.serials);
         let refused = parse([der, b"more".to_vec()].concat()).unwrap_err();
         assert!(refused.to_string().contains("other data after"));
         let key = KeyPair::generate().unwrap();
