@@ -128,7 +128,7 @@ impl Rocks {
         let mut db_options = rocks_options::database(options, &disk_rate);
         db_options.set_write_buffer_manager(&caches.memtables);
         incomplete_blobs::delete_when_abandoned(&mut db_options);
-        files::recover_manually(&mut db_options);
+        files::add_listeners(&mut db_options);
         let compression = compression::choose(&options.path, options.compression)?;
         let layout = Layout::new(compression, volume::total_bytes(&options.path));
         let db = open(

@@ -1,11 +1,14 @@
 // The functions of files.rs. RocksDB's C interface doesn't list blob files, drops the errors of manual
 // compactions, can't ingest into several families at once, and can't resume a database.
 
+#include <algorithm>
+#include <condition_variable>
 #include <cstdint>
 #include <cstdlib>
 #include <cstring>
 #include <future>
 #include <memory>
+#include <mutex>
 #include <string>
 #include <vector>
 
@@ -59,12 +62,52 @@ class ManualRecovery final : public rocksdb::EventListener {
   }
 };
 
+// Keeps ingestions apart from the commits of compactions. Another thread can commit a compaction, and
+// the family then has two lists of files until the compaction's thread wakes up. An ingestion chooses
+// its level by both, so it may read beyond the older list, or put new rows below old ones.
+class CommitLock final : public rocksdb::EventListener {
+ public:
+  static CommitLock& Of(const rocksdb::DB& db) {
+    const auto listeners = db.GetDBOptions().listeners;
+    const auto found = std::ranges::find_if(listeners, [](const auto& it) { return it->IsInstanceOf(kName); });
+    return static_cast<CommitLock&>(**found);
+  }
+
+  void lock() {
+    std::unique_lock guard(mutex_);
+    changed_.wait(guard, [this] { return !is_taken_ || is_closing_; });
+    is_taken_ = true;
+  }
+  void unlock() { Set(is_taken_, false); }
+
+  const char* Name() const override { return kName; }
+  void OnCompactionPreCommit(rocksdb::DB*, const rocksdb::CompactionJobInfo&) override { lock(); }
+  void OnCompactionCompleted(rocksdb::DB*, const rocksdb::CompactionJobInfo&) override { unlock(); }
+  // From now on, RocksDB doesn't report that a compaction has completed.
+  void OnDBShutdownBegin(rocksdb::DB*) override { Set(is_closing_, true); }
+
+ private:
+  void Set(bool& flag, bool value) {
+    const std::lock_guard guard(mutex_);
+    flag = value;
+    changed_.notify_all();
+  }
+
+  static constexpr char kName[] = "sternpost.CommitLock";
+  std::mutex mutex_;
+  std::condition_variable changed_;
+  bool is_taken_ = false, is_closing_ = false;
+};
+
 // Returns null, or a text that the caller must free.
 char* Error(const Status& status) { return status.ok() ? nullptr : strdup(status.ToString().c_str()); }
 
 }  // namespace
 
-extern "C" void sternpost_recover_manually(rocksdb_options_t* options) { options->rep.listeners.push_back(std::make_shared<ManualRecovery>()); }
+extern "C" void sternpost_add_listeners(rocksdb_options_t* options) {
+  options->rep.listeners.push_back(std::make_shared<ManualRecovery>());
+  options->rep.listeners.push_back(std::make_shared<CommitLock>());
+}
 
 extern "C" char* sternpost_resume(rocksdb_t* db) {
   // If a job fails during the recovery, its flush stays queued, and so does one of all later flushes.
@@ -120,6 +163,7 @@ extern "C" char* sternpost_ingest(rocksdb_t* db, const Ingested* files, size_t c
     }
     families.back().external_files.emplace_back(file->path.data, file->path.size);
   }
+  const std::lock_guard between_commits(CommitLock::Of(*db->rep));
   Status status = db->rep->IngestExternalFiles(families);
   // RocksDB falls back to copying for only some of the errors of file systems without hard links.
   if (status.IsIOError() && status.ToString().find("while link file") != std::string::npos) {

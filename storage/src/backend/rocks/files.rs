@@ -89,7 +89,7 @@ type Handle = *mut ffi::rocksdb_column_family_handle_t;
 
 // Defined in `files.cc`. Each result is null, or the text of an error.
 unsafe extern "C" {
-    fn sternpost_recover_manually(options: *mut ffi::rocksdb_options_t);
+    fn sternpost_add_listeners(options: *mut ffi::rocksdb_options_t);
     fn sternpost_resume(db: Db) -> *mut c_char;
     fn sternpost_list_files(
         db: Db,
@@ -123,10 +123,11 @@ unsafe extern "C" fn add_blob(files: *mut c_void, blob: Blob) {
     unsafe { (*files.cast::<Files>()).blobs.push(blob) };
 }
 
-/// Makes a database wait for [`Database::resume`] after a full disk.
-pub(super) fn recover_manually(options: &mut Options) {
-    // SAFETY: the pointer is valid, and the options own the listener.
-    unsafe { sternpost_recover_manually(options.as_raw_ptr()) };
+/// Makes a database wait for [`Database::resume`] after a full disk, and keeps [`Database::ingest`]
+/// apart from the commits of compactions.
+pub(super) fn add_listeners(options: &mut Options) {
+    // SAFETY: the pointer is valid, and the options own the listeners.
+    unsafe { sternpost_add_listeners(options.as_raw_ptr()) };
 }
 
 impl Database {
