@@ -84,10 +84,7 @@ impl Connections {
     pub fn revoke(&self, list: &Arc<Revoked>) {
         let open = {
             let Listed { open, last } = &mut *self.0.lock();
-            if last
-                .replace(list.clone())
-                .is_some_and(|last| !list.is_later_than(&last))
-            {
+            if last.replace(list.clone()).is_some_and(|last| last == *list) {
                 return;
             }
             open.clone()

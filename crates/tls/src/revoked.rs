@@ -12,17 +12,26 @@ use super::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Instant,
+    sync::atomic::{AtomicU64, Ordering},
 };
 use sternpost_text::pem;
 use x509_parser::{prelude::FromDer as _, revocation_list::CertificateRevocationList};
+
+static PARSED: AtomicU64 = AtomicU64::new(0);
 
 /// The content of all revocation lists in a file.
 #[derive(Debug)]
 pub struct Revoked {
     /// Serial numbers without leading zeros, by issuer.
     serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
-    parsed: Instant,
+    /// Counts the lists that this process has parsed.
+    number: u64,
+}
+
+impl PartialEq for Revoked {
+    fn eq(&self, other: &Self) -> bool {
+        self.serials == other.serials
+    }
 }
 
 impl Revoked {
@@ -51,13 +60,13 @@ impl Revoked {
         }
         Ok(Self {
             serials,
-            parsed: Instant::now(),
+            number: PARSED.fetch_add(1, Ordering::Relaxed),
         })
     }
 
     /// Whether this is a later content of the file.
     pub fn is_later_than(&self, other: &Self) -> bool {
-        self.parsed > other.parsed
+        self.number > other.number
     }
 
     /// Whether the serial number of a certificate is listed.
@@ -100,7 +109,7 @@ mod tests {
         let list = parse(joined.replace('\n', "\r\n").into()).unwrap();
         let sections = pem::sections(joined.as_bytes()).unwrap();
         let der = [sections[0].contents(), sections[1].contents(), b"\n"].concat();
-        assert_eq!(parse(der.clone()).unwrap().serials, list.serials);
+        assert_eq!(parse(der.clone()).unwrap(), list);
         let refused = parse([der, b"more".to_vec()].concat()).unwrap_err();
         assert!(refused.to_string().contains("other data after"));
         let key = KeyPair::generate().unwrap();

@@ -75,7 +75,10 @@ impl Files {
 
     /// Whether any file is configured.
     pub fn has_any(&self) -> bool {
-        self.server_cert.is_some() || self.client_cert.is_some() || self.authorities.is_some()
+        self.server_cert.is_some()
+            || self.client_cert.is_some()
+            || self.authorities.is_some()
+            || self.revoked.is_some()
     }
 
     /// The last valid revocation list, if there is such a file.

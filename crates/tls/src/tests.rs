@@ -1,6 +1,8 @@
 //! Tests of TLS connections between two members with different flags and files.
 
-use super::{setup::Tls, testing::Authority};
+use super::{
+    reloader::TlsReloader, settings::Settings, setup::Tls, suites::Suites, testing::Authority,
+};
 use anyhow::Context as _;
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 use std::{
@@ -322,6 +324,27 @@ async fn reloaded_files_apply_to_the_next_handshake() {
     assert!(call(&caller, &called).await.is_ok());
     fs::write(&pki.bundle, pki.authority.pem()).unwrap();
     assert!(call(&caller, &called).await.is_err());
+}
+
+/// Such a member dials with the operating system's CA certificates.
+#[tokio::test]
+async fn a_list_is_reloaded_if_it_is_the_only_file() {
+    let pki = TestPki::new();
+    let config = Config {
+        peer_crl_file: pki.path().join("revoked"),
+        ..Config::default()
+    };
+    fs::write(&config.peer_crl_file, pki.authority.revoke(&[])).unwrap();
+    let settings = Settings::of_members(&config).unwrap();
+    let reloader = TlsReloader::open(settings, Suites::new(&config).unwrap()).unwrap();
+    let first = reloader.current().await;
+    fs::write(&config.peer_crl_file, pki.authority.revoke(&[7])).unwrap();
+    let reloaded = async {
+        while Arc::ptr_eq(&first, &reloader.current().await) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, reloaded).await.unwrap();
 }
 
 /// A certificate from a revoked CA is rejected, whether the caller sends the CA certificate or the
