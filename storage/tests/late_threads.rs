@@ -9,9 +9,9 @@
 use libc::{c_int, pthread_cond_t, pthread_mutex_t};
 use std::{
     fs, ptr,
-    sync::atomic::{AtomicPtr, AtomicUsize, Ordering::SeqCst},
+    sync::atomic::{AtomicBool, AtomicPtr, Ordering::SeqCst},
     thread::sleep,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use sternpost_storage::{
     StateMachine, StorageOptions,
@@ -20,7 +20,17 @@ use sternpost_storage::{
 
 /// The last mutex that a thread outside of RocksDB's pools has waited with.
 static DATABASE_MUTEX: AtomicPtr<pthread_mutex_t> = AtomicPtr::new(ptr::null_mut());
-static SLOW_COMMITS: AtomicUsize = AtomicUsize::new(0);
+static EXPECTS_COMMIT: AtomicBool = AtomicBool::new(false);
+static HAS_BEGUN_COMMIT: AtomicBool = AtomicBool::new(false);
+
+/// Waits until a compaction commits, and returns whether one has.
+fn await_commit() -> bool {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !HAS_BEGUN_COMMIT.load(SeqCst) && Instant::now() < deadline {
+        sleep(Duration::from_millis(1));
+    }
+    HAS_BEGUN_COMMIT.load(SeqCst)
+}
 
 fn is_thread(name: &str) -> bool {
     fs::read_to_string("/proc/thread-self/comm").is_ok_and(|it| it.starts_with(name))
@@ -47,6 +57,9 @@ unsafe extern "C" fn pthread_cond_wait(
     unsafe {
         libc::pthread_cond_timedwait(condition, mutex, &raw const never);
         libc::pthread_mutex_unlock(mutex);
+        if !is_thread("rocksdb:") && EXPECTS_COMMIT.load(SeqCst) {
+            await_commit();
+        }
         sleep(Duration::from_millis(millis));
         libc::pthread_mutex_lock(mutex)
     }
@@ -56,7 +69,7 @@ unsafe extern "C" fn pthread_cond_wait(
 extern "C" fn fdatasync(descriptor: c_int) -> c_int {
     let file = fs::read_link(format!("/proc/self/fd/{descriptor}")).unwrap_or_default();
     if is_thread("rocksdb:low") && file.to_string_lossy().contains("MANIFEST") {
-        SLOW_COMMITS.fetch_add(1, SeqCst);
+        HAS_BEGUN_COMMIT.store(true, SeqCst);
         sleep(Duration::from_millis(100));
     }
     0
@@ -82,10 +95,11 @@ fn a_large_write_survives_the_commit_of_a_compaction() {
     }
     apply("chunk { put a 1; put a 2 }");
     // This goes through files. It begins with the fourth flush, which starts the compactions.
+    EXPECTS_COMMIT.store(true, SeqCst);
     let batch = apply(r#"txn { put large "" ignore_value; put a "" ignore_value } { }"#);
 
     assert_eq!(batch.outcomes[0].omitted_events, 2, "no files were used");
-    assert!(SLOW_COMMITS.load(SeqCst) > 0, "no compaction has run");
+    assert!(await_commit(), "no compaction has run");
     let history = batch.view.history(batch.view.revision(), 1, usize::MAX);
     assert_eq!(history.unwrap()[0].events.len(), 2);
 }

@@ -65,6 +65,9 @@ class ManualRecovery final : public rocksdb::EventListener {
 // Keeps ingestions apart from the commits of compactions. Another thread can commit a compaction, and
 // the family then has two lists of files until the compaction's thread wakes up. An ingestion chooses
 // its level by both, so it may read beyond the older list, or put new rows below old ones.
+//
+// No other thread may make a blocking write during an ingestion: that write could wait for a
+// compaction, and the ingestion waits for the write. The store's only writer makes both.
 class CommitLock final : public rocksdb::EventListener {
  public:
   static CommitLock& Of(const rocksdb::DB& db) {
