@@ -134,19 +134,10 @@ impl ElectionTimer {
         timing.turn(place as u32, order.len() as u32, random)
     }
 
-    /// A member that lacks an entry whose commit it has heard of can win only if a majority was reverted.
-    /// It would pass that commit on, and its followers would skip its own entries up to there.
-    fn has_committed_entries(&self) -> bool {
-        let metrics = self.raft.data_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.cluster_committed.map(|it| it.index) <= metrics.last_log.map(|it| it.index)
-    }
-
     fn may_campaign(&self, leaderless: Duration) -> bool {
         let context = &self.context;
         let stuck = context.disks.stuck().map(|stuck| stuck.part);
         context.permit.may_campaign()
-            && self.has_committed_entries()
             && !context.follower_hold.forbids(context.identity.member_id)
             && (disks_allow_campaign(stuck, leaderless, context.election_timeout)
                 || self.voters() == [context.identity.member_id])

@@ -92,6 +92,7 @@ impl Guard {
         {
             return Err(self.refuse_leader(caller.from));
         }
+        self.hear_commit(request.committed.as_ref().map(log_id_from_message));
         Ok(term)
     }
 
@@ -194,6 +195,13 @@ impl Guard {
         takeover::etcd_term(&self.parts.reads.view())
     }
 
+    /// Whether a candidate whose log ends at `last` has every entry that it knows to be committed.
+    /// Otherwise it can win only if a voter was reverted. It would pass that commit on, and its
+    /// followers would skip its own entries up to there.
+    pub(crate) fn may_ask_for_votes(&self, last: Option<LogId>) -> bool {
+        *self.heard_commit.lock() <= last
+    }
+
     /// A vote, granted or not.
     pub(crate) fn vote_answer(&self, answer: &pb::VoteResponse) -> Checked {
         takeover::compare(self, answer.etcd_term)
@@ -283,6 +291,11 @@ impl Guard {
         let last = last.map(log_id_from_message);
         self.acknowledged
             .note(caller.from, Acknowledged { term, last });
+    }
+
+    fn hear_commit(&self, committed: Option<LogId>) {
+        let mut heard = self.heard_commit.lock();
+        *heard = committed.max(*heard);
     }
 
     /// Refuses a leader that has another history. That alone never stops this member, because the

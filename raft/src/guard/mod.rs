@@ -36,7 +36,7 @@ pub use self::{
 
 use crate::{
     status::FaultReporter,
-    types::{Acknowledged, Identity, OpenError},
+    types::{Acknowledged, Identity, LogId, OpenError},
     wal::LogStore,
 };
 use parking_lot::Mutex;
@@ -71,6 +71,8 @@ pub struct Guard {
     pub may_have_rival: watch::Sender<bool>,
     /// Notified once the marker of a rollback is set.
     pub rolled_back: Notify,
+    /// The last commit that a leader has named. This member's log may lack the entry.
+    heard_commit: Mutex<Option<LogId>>,
     /// The refusals of other histories that were logged.
     reported: Mutex<Vec<Refusal>>,
 }
@@ -93,6 +95,7 @@ impl Guard {
             started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64),
             may_have_rival: watch::Sender::default(),
             rolled_back: Notify::new(),
+            heard_commit: Mutex::default(),
             reported: Mutex::default(),
         }
     }

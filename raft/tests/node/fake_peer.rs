@@ -22,6 +22,8 @@ pub struct PeerState {
     pub heartbeats: tokio::sync::RwLock<()>,
     /// The peer grants votes, so member 1 can lead.
     pub grants_votes: AtomicBool,
+    /// The terms in which the peer was asked for a vote.
+    pub asked_in: Mutex<Vec<u64>>,
     /// The peer reports a conflict for every append, as if it had lost the entries that it
     /// acknowledged.
     pub has_lost_log: AtomicBool,
@@ -104,6 +106,7 @@ impl PeerChannel for FakePeer {
     }
 
     fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse> {
+        (self.0.asked_in.lock()).extend(request.vote.map(|it| it.term));
         if !self.0.grants_votes.load(Ordering::Relaxed) {
             return unreachable();
         }

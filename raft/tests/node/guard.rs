@@ -355,6 +355,58 @@ async fn a_member_with_a_new_log_stops_if_a_candidate_has_seen_it_run() {
     end(node).await;
 }
 
+/// Like an early election, this doesn't pass the election timer.
+async fn campaign_after(node: &RaftNode, term: u64) {
+    let transfer = pb::TransferLeaderRequest {
+        from: heartbeat(term).vote,
+        to: 1,
+        ..Default::default()
+    };
+    node.endpoint()
+        .transfer_leader(&second(), transfer)
+        .await
+        .unwrap();
+    until(|| node.term() > term).await;
+}
+
+#[tokio::test]
+async fn a_member_that_lacks_a_committed_entry_asks_for_no_vote() {
+    for (committed, first_asked) in [(id(1, 7), 3), (id(1, 9), 6), (id(2, 6), 6)] {
+        let site = Site::new();
+        let node = site.follower().await;
+        let tail = pb::AppendRequest {
+            previous: Some(id(1, 5)),
+            entries: (6..=7).map(|index| entry(id(1, index), 0)).collect(),
+            ..heartbeat(2)
+        };
+        send(&node, tail).await.unwrap();
+        let commit = pb::AppendRequest {
+            committed: Some(committed),
+            ..heartbeat(2)
+        };
+        send(&node, commit).await.unwrap();
+        campaign_after(&node, 2).await;
+        if first_asked > 3 {
+            send(&node, begin_term(5, 55, id(1, 7))).await.unwrap();
+            campaign_after(&node, 5).await;
+        }
+        let asked = || {
+            site.others
+                .0
+                .asked_in
+                .lock()
+                .iter()
+                .copied()
+                .find(|it| *it > 2)
+        };
+        until(|| asked().is_some()).await;
+        assert_eq!(asked(), Some(first_asked), "{committed:?}");
+        // A candidate's shutdown would wait for the election.
+        send(&node, heartbeat(7)).await.unwrap();
+        end(node).await;
+    }
+}
+
 #[tokio::test]
 async fn a_forced_member_has_left_the_old_history_before_it_answers() {
     let site = Site::new();

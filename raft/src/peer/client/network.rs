@@ -233,6 +233,10 @@ impl Peer {
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
         let guard = &self.peers.guard;
+        if !guard.may_ask_for_votes(request.last_log_id) {
+            let why = AnyError::error("this member lacks a committed entry");
+            return Err(Unreachable::new(&why).into());
+        }
         let is_transfer = request.leadership_transfer_from.is_some();
         let is_early = is_transfer
             && self
