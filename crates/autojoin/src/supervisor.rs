@@ -205,8 +205,10 @@ impl Supervisor {
         let guard = self.node.endpoint().guard();
         let lack_writes = |it: &_| guard.has_writes_missing_from(it);
         survey.ignore_idle_rivals(lack_writes);
-        if survey.removers().any(lack_writes) {
-            guard.stop_instead_of_retiring();
+        let rivals = survey.removers().filter(|(_, it)| lack_writes(it));
+        let rivals = Vec::from_iter(rivals.map(|(id, _)| id));
+        if !rivals.is_empty() {
+            guard.stop_instead_of_retiring(&rivals);
             return std::future::pending().await;
         }
         if survey.removers().next().is_some() {

@@ -55,11 +55,10 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// The histories of the processes that have removed this member.
-    pub fn removers(&self) -> impl Iterator<Item = &History> {
-        self.answers
-            .values()
-            .filter_map(|it| it.removed_us_in.as_ref())
+    /// The IDs and the histories of the processes that have removed this member.
+    pub fn removers(&self) -> impl Iterator<Item = (u64, &History)> {
+        let answers = self.answers.iter();
+        answers.filter_map(|(id, it)| Some((*id, it.removed_us_in.as_ref()?)))
     }
 
     /// Forgets the removals by processes that `lack_writes` of this member and don't lead. Such a process

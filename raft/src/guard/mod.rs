@@ -34,6 +34,7 @@ pub use self::{
     founding::Founding,
 };
 
+use self::refusal::REMOVER_LACKS_WRITES;
 use crate::{
     status::FaultReporter,
     types::{Acknowledged, Identity, LogId, OpenError},
@@ -127,7 +128,15 @@ impl Guard {
     }
 
     /// Stops a removed member that would otherwise retire writes that its remover lacks.
-    pub fn stop_instead_of_retiring(&self) {
+    ///
+    /// If it still lists a remover, later starts fail too, or its peers could serve with it while that
+    /// remover is down. Any other remover may run on a leftover volume.
+    pub fn stop_instead_of_retiring(&self, removers: &[u64]) {
+        let view = self.parts.reads.view();
+        let mut listed = view.members().iter();
+        if listed.any(|(id, _)| removers.contains(&id.0)) {
+            self.parts.place.mark_rival(REMOVER_LACKS_WRITES);
+        }
         self.stop(Refusal::RemoverLacksWrites);
     }
 

@@ -67,6 +67,13 @@ impl DataLocation {
         marked.map_err(|error| self.failed(error))
     }
 
+    /// Sets the marker that keeps the member from starting beside another cluster.
+    pub(super) fn mark_rival(&self, cause: &str) {
+        if let Err(error) = Marker::Rival.write(&self.parent, cause) {
+            tracing::error!(%error, "the next start won't know of the other cluster");
+        }
+    }
+
     /// Removes the note, if there is one: the data is valid, or an operator has accepted it.
     pub(crate) fn accept(&self) -> Result<(), OpenError> {
         Marker::OlderCopy

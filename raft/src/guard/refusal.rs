@@ -116,8 +116,11 @@ pub(crate) enum Refusal {
     )]
     LongerCopyRuns(u64),
     #[error(
-        "this member was removed by a cluster that lacks some of its writes, so it keeps its data: compare the two \
-         histories with `sternpost check DATA-DIR...`, and empty the volumes of the one to give up"
+        "{REMOVER_LACKS_WRITES}, so it keeps its data: compare the two histories with \
+         `sternpost check DATA-DIR...`, and empty the volumes of the one to give up"
     )]
     RemoverLacksWrites,
 }
+
+pub(super) const REMOVER_LACKS_WRITES: &str =
+    "this member was removed by a cluster that lacks some of its writes";

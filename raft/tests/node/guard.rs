@@ -13,7 +13,7 @@ use sternpost_raft::{
     Bootstrap, MembershipChange, NodeOptions, RaftNode,
     peer::{Caller, Founding, PeerError},
 };
-use sternpost_storage::MemberId;
+use sternpost_storage::{MemberId, layout::Marker};
 use tokio::time::timeout;
 
 /// So long that the member never campaigns.
@@ -431,6 +431,18 @@ async fn a_forced_member_has_left_the_old_history_before_it_answers() {
     let elected = node.endpoint().admit_call(&second(), &history(2, 22, 6));
     assert_eq!(elected, Err(PeerError::RemovedWithWrites));
     end(node).await;
+}
+
+#[tokio::test]
+async fn only_a_listed_remover_stops_later_starts() {
+    for (remover, is_listed) in [(2, true), (9, false)] {
+        let site = Site::new();
+        let node = site.follower().await;
+        node.endpoint().guard().stop_instead_of_retiring(&[remover]);
+        site.expect_stop("lacks some of its writes").await;
+        assert_eq!(Marker::Rival.path(site.dir.path()).exists(), is_listed);
+        end(node).await;
+    }
 }
 
 #[tokio::test]

@@ -263,7 +263,7 @@ impl Prober {
         if *error == PeerError::Removed {
             self.member.role.set_removed();
         } else if *error == PeerError::RemovedWithWrites {
-            self.member.set_removed_with_writes();
+            self.member.set_removed_with_writes(id);
         } else if *error == PeerError::ForeignServer
             && let Some(link) = self.links.lock().get_mut(&id)
             && !std::mem::replace(&mut link.is_reported, true)

@@ -66,11 +66,14 @@ impl MemberRole {
 impl Member {
     /// Ends a member whose remover lacks some of its writes. Automatic membership would retire the
     /// data, which may be their only copy.
-    pub fn set_removed_with_writes(&self) {
+    pub fn set_removed_with_writes(&self, remover: u64) {
         if self.config.sternpost_join.is_empty() {
             self.role.set_removed()
         } else {
-            self.node.endpoint().guard().stop_instead_of_retiring()
+            self.node
+                .endpoint()
+                .guard()
+                .stop_instead_of_retiring(&[remover])
         }
     }
 }

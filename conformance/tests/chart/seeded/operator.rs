@@ -7,6 +7,8 @@ use sternpost_conformance::chart::StatefulSet;
 const SCALE_UP: &str = "scale up again";
 const RECOVER: &str = "sternpost cluster recover";
 const GIVE_UP: &str = "empty the volumes of the one to give up";
+/// What a member that [`GIVE_UP`] has stopped says at its later starts.
+const STAYS_STOPPED: &str = "lacks some of its writes: compare the two";
 const START_OVER: &str = "empty all volumes";
 /// The time that pods get to react to a remedy, before their logs count again.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -26,7 +28,7 @@ impl Operator {
     /// For each intended pod, its last new log line with a remedy.
     pub fn remedies(&self, set: &StatefulSet) -> Vec<(usize, String)> {
         let is_remedy = |line: &&str| {
-            [SCALE_UP, RECOVER, GIVE_UP, START_OVER]
+            [SCALE_UP, RECOVER, GIVE_UP, STAYS_STOPPED, START_OVER]
                 .iter()
                 .any(|it| line.contains(it))
         };
@@ -53,7 +55,7 @@ impl Operator {
         let (count, mut emptied) = (volumes.count, Vec::new());
         if find(SCALE_UP).is_some() && set.replicas() < count {
             volumes.scale(set, count);
-        } else if let Some((reporter, line)) = find(GIVE_UP) {
+        } else if let Some((reporter, line)) = find(GIVE_UP).or(find(STAYS_STOPPED)) {
             emptied.extend((0..count).filter(|pod| line.contains(&set.pod_name(*pod))));
             if !emptied.iter().all(|pod| volumes.lost.contains(pod)) {
                 emptied = vec![*reporter];

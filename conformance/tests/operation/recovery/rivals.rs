@@ -8,6 +8,7 @@ const FORCE: &str = "--force-new-cluster";
 const IGNORED: &str = "ignoring --force-new-cluster";
 const REPLACED: &str = "data is from before that restore";
 const REMOVED: &str = "along with a majority of its peers";
+const LACKS_WRITES: &str = "lacks some of its writes";
 const SIBLING: &str = "but another cluster runs at";
 
 impl Site {
@@ -103,6 +104,28 @@ fn an_old_majority_stays_stopped_once_a_forced_member_has_removed_it() {
     site.kill_all();
     site.start_forced(1);
     site.wait_refused(1, REMOVED, 3);
+}
+
+#[test]
+fn joined_members_with_further_writes_stay_stopped_too() {
+    let mut site = Site::new(3);
+    site.joins = true;
+    site.start_all();
+    poll("all three vote", || {
+        (0..3).all(|nth| site.status(nth).is_some_and(|it| !it.is_learner))
+    });
+    site.hosts.kill(0);
+    // The second write makes the log record that the first is committed.
+    (0..2).for_each(|_| site.write(1));
+    site.kill_all();
+    site.start_forced(0);
+    poll("the forced member serves", || site.hosts.is_ready(0));
+    site.start(1, "new");
+    site.wait_logged(1, LACKS_WRITES);
+
+    site.kill_all();
+    site.start(1, "new");
+    site.wait_refused(1, "member/rival", 1);
 }
 
 #[test]
