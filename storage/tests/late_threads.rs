@@ -11,7 +11,7 @@ use std::{
     fs, ptr,
     sync::atomic::{AtomicBool, AtomicPtr, Ordering::SeqCst},
     thread::sleep,
-    time::{Duration, Instant},
+    time::Duration,
 };
 use sternpost_storage::{
     StateMachine, StorageOptions,
@@ -25,11 +25,10 @@ static HAS_BEGUN_COMMIT: AtomicBool = AtomicBool::new(false);
 
 /// Waits until a compaction commits, and returns whether one has.
 fn await_commit() -> bool {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !HAS_BEGUN_COMMIT.load(SeqCst) && Instant::now() < deadline {
+    (0..60_000).any(|_| {
         sleep(Duration::from_millis(1));
-    }
-    HAS_BEGUN_COMMIT.load(SeqCst)
+        HAS_BEGUN_COMMIT.load(SeqCst)
+    })
 }
 
 fn is_thread(name: &str) -> bool {
