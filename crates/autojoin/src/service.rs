@@ -245,9 +245,12 @@ impl Join for JoinService {
                     }
                     response.caller_is_member =
                         view.members().iter().any(|(known, _)| *known == id);
+                    let guard = node.endpoint().guard();
                     response.caller_is_removed = view.is_removed_member(id);
-                    let history = || node.endpoint().guard().history();
-                    response.history = response.caller_is_removed.then(history);
+                    if response.caller_is_removed && !guard.tells_removals() {
+                        return Err(Status::unavailable("it is still starting"));
+                    }
+                    response.history = response.caller_is_removed.then(|| guard.history());
                 }
                 // A copy in another place must not draw this cluster's surveys to itself.
                 if !caller.is_isolated {

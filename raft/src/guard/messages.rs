@@ -52,13 +52,17 @@ impl Guard {
         }
     }
 
-    /// The answer to a removed member. While this member may still give way to the caller's cluster, the
-    /// news would stop both sides.
+    /// Whether a removed member may learn of its removal. While this member may still give way to that
+    /// one's cluster, the news would stop both sides.
+    pub fn tells_removals(&self) -> bool {
+        !*self.may_have_rival.borrow()
+    }
+
     fn removal(&self) -> Refusal {
-        if *self.may_have_rival.borrow() {
-            Refusal::Undecided
-        } else {
+        if self.tells_removals() {
             Refusal::Removed
+        } else {
+            Refusal::Undecided
         }
     }
 
@@ -92,7 +96,8 @@ impl Guard {
         {
             return Err(self.refuse_leader(caller.from));
         }
-        self.hear_commit(request.committed.as_ref().map(log_id_from_message));
+        let committed = request.committed.filter(|it| it.term <= term);
+        self.hear_commit(committed.as_ref().map(log_id_from_message));
         Ok(term)
     }
 

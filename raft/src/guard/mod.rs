@@ -130,7 +130,7 @@ impl Guard {
     /// Stops a removed member that would otherwise retire writes that its remover lacks.
     ///
     /// If it still lists a remover, later starts fail too, or its peers could serve with it while that
-    /// remover is down. Any other remover may run on a leftover volume.
+    /// remover is down. A remover that it has removed itself is a leftover, and stops only this run.
     pub fn stop_instead_of_retiring(&self, removers: &[u64]) {
         let view = self.parts.reads.view();
         let mut listed = view.members().iter();

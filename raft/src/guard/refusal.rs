@@ -117,7 +117,8 @@ pub(crate) enum Refusal {
     LongerCopyRuns(u64),
     #[error(
         "{REMOVER_LACKS_WRITES}, so it keeps its data: compare the two histories with \
-         `sternpost check DATA-DIR...`, and empty the volumes of the one to give up"
+         `sternpost check DATA-DIR...`, and empty the volumes of the one to give up; to keep this one, also \
+         delete member/rival from its data directories"
     )]
     RemoverLacksWrites,
 }

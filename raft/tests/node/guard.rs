@@ -371,7 +371,7 @@ async fn campaign_after(node: &RaftNode, term: u64) {
 
 #[tokio::test]
 async fn a_member_that_lacks_a_committed_entry_asks_for_no_vote() {
-    for (committed, first_asked) in [(id(1, 7), 3), (id(1, 9), 6), (id(2, 6), 6)] {
+    for (committed, first_asked) in [(id(1, 7), 3), (id(1, 9), 6), (id(2, 6), 6), (id(9, 7), 3)] {
         let site = Site::new();
         let node = site.follower().await;
         let tail = pb::AppendRequest {

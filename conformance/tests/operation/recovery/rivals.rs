@@ -1,8 +1,12 @@
 //! Starts that would leave two clusters on the hosts of one.
 
-use super::{hosts::poll, jump::RAISED, site::Site};
-use std::net::TcpListener;
-use sternpost_conformance::binaries;
+use super::{
+    hosts::{LIMIT, poll},
+    jump::RAISED,
+    site::Site,
+};
+use std::{fs, net::TcpListener};
+use sternpost_conformance::{binaries, wait};
 
 const FORCE: &str = "--force-new-cluster";
 const IGNORED: &str = "ignoring --force-new-cluster";
@@ -120,12 +124,31 @@ fn joined_members_with_further_writes_stay_stopped_too() {
     site.kill_all();
     site.start_forced(0);
     poll("the forced member serves", || site.hosts.is_ready(0));
-    site.start(1, "new");
+
+    // While the forced member waits for a silent host, it may still give way, and stops nobody.
+    site.kill_all();
+    let address = format!("{}:2380", site.hosts.host(2));
+    let silent = wait::until("the port is free", LIMIT, || {
+        TcpListener::bind(&address).ok()
+    });
+    let hosts = site.hosts.peer_urls(0..3).replace(',', "\n");
+    fs::write(site.hosts.path("volume0/member/left-behind"), hosts).unwrap();
+    (0..2).for_each(|nth| site.start(nth, "new"));
+    site.wait_logged(0, "can't tell whether another cluster serves");
+    assert!(!site.hosts.log(1).contains(LACKS_WRITES));
+    drop(silent);
+    site.hosts.kill(0);
+    site.run("rm volume0/member/left-behind");
+    site.start(0, "new");
     site.wait_logged(1, LACKS_WRITES);
 
     site.kill_all();
     site.start(1, "new");
-    site.wait_refused(1, "member/rival", 1);
+    site.wait_refused(1, "stop the other and delete", 1);
+    site.kill_all();
+    site.run("rm volume1/member/rival");
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    site.assert_keys(1);
 }
 
 #[test]
