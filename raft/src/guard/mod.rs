@@ -135,9 +135,14 @@ impl Guard {
         let view = self.parts.reads.view();
         let mut listed = view.members().iter();
         if listed.any(|(id, _)| removers.contains(&id.0)) {
-            self.parts.place.mark_rival(REMOVER_LACKS_WRITES);
+            self.mark_rival(REMOVER_LACKS_WRITES);
         }
         self.stop(Refusal::RemoverLacksWrites);
+    }
+
+    /// Keeps later starts from serving beside another cluster.
+    pub fn mark_rival(&self, cause: &str) {
+        self.parts.place.mark_rival(cause);
     }
 
     /// Stops this member, with the refusal as the error for the operator.

@@ -194,9 +194,7 @@ impl RivalCheck {
     }
 
     fn give_way(&self, cause: &str) -> anyhow::Error {
-        if let Err(error) = Marker::Rival.write(&self.dir, cause) {
-            tracing::error!(%error, "the next start won't know of the other cluster");
-        }
+        self.node.endpoint().guard().mark_rival(cause);
         rival_error(cause, &self.dir)
     }
 }
