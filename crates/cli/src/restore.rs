@@ -107,14 +107,16 @@ impl Restore {
 
     /// Restores from the backups alone.
     fn restore_location(&self, target: &Target, url: &str) -> anyhow::Result<()> {
-        let (source, moment) = (self.moment.open(url, &self.identity)?, self.moment.moment());
-        if moment.is_none_or(|it| it == RestoreGoal::Latest)
-            && let Some(question) = source.report(url, &source.left_out())
-            && !target.is_automatic()
-        {
-            bail!(question);
-        }
-        target.restore_backup(Recovery::open(&source, moment)?, url)
+        let moment = self.moment.moment();
+        self.moment.read(url, &self.identity, |source| {
+            if moment.is_none_or(|it| it == RestoreGoal::Latest)
+                && let Some(question) = source.report(url, &source.left_out())
+                && !target.is_automatic()
+            {
+                bail!(question);
+            }
+            target.restore_backup(Recovery::open(&source, moment)?, url)
+        })
     }
 
     /// The only argument, unless that is, or is meant to be, the directory of a member.

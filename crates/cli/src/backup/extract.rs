@@ -1,6 +1,6 @@
 //! `backup extract`: recovers the keys under a prefix from a backup.
 
-use super::{IdentityFlag, MomentFlags, Recovery, into::PutInto};
+use super::{Backups, IdentityFlag, MomentFlags, Recovery, into::PutInto};
 use crate::{failure::Failure, remote::ClusterFlags, source::SourceFlags};
 use anyhow::anyhow;
 use clap::{Args, ValueEnum};
@@ -84,7 +84,9 @@ impl Extract {
             ClusterFlags::of(urls, self.source.clone()).open()
         });
         let cluster = cluster.transpose().map_err(Failure::arguments)?;
-        let mut keys = self.keys().map_err(Failure::work)?;
+        let mut keys = (self.moment)
+            .read(self.url(), &self.identity, |source| self.keys(&source))
+            .map_err(Failure::work)?;
         let puts = cluster.is_some() || self.to.is_none() && matches!(self.form, Form::Commands);
         if puts && !self.include_leased {
             skip_leased(&mut keys);
@@ -111,9 +113,8 @@ impl Extract {
     }
 
     /// The keys at the selected point in time, sorted.
-    fn keys(&self) -> anyhow::Result<Vec<KeyValue>> {
-        let source = self.moment.open(self.url(), &self.identity)?;
-        let mut recovery = Recovery::open(&source, self.moment.moment())?;
+    fn keys(&self, source: &Backups) -> anyhow::Result<Vec<KeyValue>> {
+        let mut recovery = Recovery::open(source, self.moment.moment())?;
         let mut keys = BTreeMap::new();
         let prefix = self.prefix.as_bytes();
         recovery.each_change(&mut |changed, _| {

@@ -67,13 +67,16 @@ impl MomentFlags {
         self.moment().is_some() || self.timeline.timeline.is_some()
     }
 
-    /// Opens the backups at a URL.
-    pub fn open(&self, url: &str, identity: &IdentityFlag) -> anyhow::Result<Backups> {
-        Backups::open(
-            &Location::parse(url)?,
-            self.timeline.timeline,
-            identity.keys()?,
-        )
+    /// Runs `work` on the backups at a URL, as [`Backups::read`] does.
+    pub fn read<T>(
+        &self,
+        url: &str,
+        identity: &IdentityFlag,
+        work: impl FnMut(Backups) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let (url, keys) = (Location::parse(url)?, identity.keys()?);
+        let open = || Backups::open(&url, self.timeline.timeline, keys.clone());
+        Backups::read(open, work)
     }
 }
 

@@ -61,11 +61,9 @@ impl Verify {
     /// Runs the command.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         let url = self.url.location()?;
-        let source = self
-            .identity
-            .keys()
-            .and_then(|keys| Backups::open(&url, self.timeline.timeline, keys));
-        let report = source.and_then(|source| self.verify(source));
+        let keys = self.identity.keys().map_err(Failure::work)?;
+        let open = || Backups::open(&url, self.timeline.timeline, keys.clone());
+        let report = Backups::read(open, |source| self.verify(source));
         let report = report.map_err(Failure::work)?;
         let now_millis = Utc::now().timestamp_millis();
         if let Some(max_age) = self.max_age {
