@@ -196,6 +196,9 @@ async fn all_shares_fit_into_the_limit_at_once() {
     let mut lists = Vec::new();
     for nth in 0..3 {
         let (endpoint, client) = (cluster.endpoint(nth), cluster.client(nth));
+        // A pool that has just shrunk admits no stream until it has closed its heaviest connections.
+        let has_settled = || async { operate(endpoint).await.ok() };
+        wait::until_async("the pool has settled", PATIENCE, has_settled).await;
         connections.extend(fillers::connections(endpoint));
         connections.push(fillers::unread_keep_alives(endpoint));
         // What finds no memory is refused.
