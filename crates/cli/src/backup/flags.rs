@@ -72,11 +72,15 @@ impl MomentFlags {
         &self,
         url: &str,
         identity: &IdentityFlag,
-        work: impl FnMut(Backups) -> anyhow::Result<T>,
+        mut work: impl FnMut(Backups) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let (url, keys) = (Location::parse(url)?, identity.keys()?);
         let open = || Backups::open(&url, self.timeline.timeline, keys.clone());
-        Backups::read(open, work)
+        match self.moment() {
+            // After pruning, a time may select a much older manual backup.
+            Some(RestoreGoal::Time(_)) => work(open()?),
+            _ => Backups::read(open, work),
+        }
     }
 }
 
@@ -142,7 +146,7 @@ mod tests {
         let url = dir.path().display().to_string();
         let error = |url: &str| {
             let source = MomentFlags::default()
-                .open(url, &IdentityFlag::default())
+                .read(url, &IdentityFlag::default(), Ok)
                 .unwrap();
             source.target(&source.scope, None).unwrap_err().to_string()
         };

@@ -2,7 +2,7 @@
 
 use super::runtime;
 use anyhow::bail;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use sternpost_backup::{
     Catalog, Keys, LeftOut, Location, Name, Repository, RestoreGoal, RestorePlan, Scope, Timeline,
 };
@@ -38,31 +38,35 @@ impl Backups {
     }
 
     /// Runs `work` on the backups that `open` lists. A running cluster prunes its backups, so work
-    /// that fails after a listed file has gone starts again with a new listing.
+    /// that fails after pruning starts again with a new listing.
     pub fn read<T>(
         open: impl Fn() -> anyhow::Result<Self>,
         mut work: impl FnMut(Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let mut source = open()?;
-        for _ in 0..=RESTARTS_MAX {
+        let (mut source, mut restarts) = (open()?, 0);
+        loop {
             let listed = source.names();
             let error = match work(source) {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
             source = match open() {
-                Ok(now) if !listed.is_subset(&now.names()) => now,
+                Ok(now) if is_pruned(&listed, &now.names()) => now,
                 _ => return Err(error),
             };
-            eprintln!("backups were deleted while they were read: listing them again");
+            if restarts == RESTARTS_MAX {
+                bail!(
+                    "backups were pruned during every attempt: raise --sternpost-backup-retention, or read a copy\nthe last attempt ended with: {error}"
+                );
+            }
+            restarts += 1;
+            eprintln!("warning: starting again, because backups were pruned meanwhile: {error}");
         }
-        bail!(
-            "backups are deleted faster than they can be read: raise --sternpost-backup-retention, or read a copy"
-        )
     }
 
     fn names(&self) -> HashSet<Name> {
-        self.timelines().flat_map(Timeline::names).collect()
+        let timelines = self.catalog.timelines.iter();
+        timelines.flat_map(Timeline::names).collect()
     }
 
     /// The timelines that the URL and `--timeline` select.
@@ -121,46 +125,74 @@ pub fn print_warnings(plan: &mut RestorePlan) {
     }
 }
 
+/// Whether files have gone, but no timeline has lost its newest state.
+fn is_pruned(before: &HashSet<Name>, now: &HashSet<Name>) -> bool {
+    let mut ends = HashMap::new();
+    for name in now {
+        let end = ends.entry(name.timeline).or_insert(0);
+        *end = name.index.max(*end);
+    }
+    let is_passed = |it: &Name| ends.get(&it.timeline).is_some_and(|end| it.index <= *end);
+    !before.is_subset(now) && before.iter().all(is_passed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::{IdentityFlag, MomentFlags};
+    use clap::{Args as _, Command, FromArgMatches as _};
     use std::fs;
 
-    /// Runs work that fails `failures` times, and deletes one of ten files in its first `deletions`
-    /// runs. Returns the result, which is the number of listed files, and the number of runs.
-    fn read(failures: usize, deletions: usize) -> (Result<usize, String>, usize) {
+    /// Runs work that fails `failures` times, on ten files of the timeline 7 and one of the timeline 8.
+    /// Each run deletes the next of `deleted`. Returns the number of runs, and the error.
+    fn read(flags: &[&str], failures: usize, deleted: &[(u64, u64)]) -> (usize, Option<String>) {
         let dir = tempfile::tempdir().unwrap();
         let cluster = dir.path().join("4d5dd852dcdc9a84");
         fs::create_dir(&cluster).unwrap();
-        let file = |nth: usize| cluster.join(format!("Incr-00000002-00000002-7-{nth}-99-5-1-9"));
-        (1..=10).for_each(|nth| fs::write(file(nth), "x").unwrap());
-        let url = Location::parse(dir.path().to_str().unwrap()).unwrap();
-        let mut runs = 0;
-        let open = || Backups::open(&url, None, Keys::default());
-        let result = Backups::read(open, |source| {
-            runs += 1;
-            fs::write(file(10 + runs), "x").unwrap();
-            if runs <= deletions {
-                fs::remove_file(file(runs)).unwrap();
+        let file = |(timeline, index)| {
+            cluster.join(format!("Incr-00000002-00000002-{timeline}-0-{index}-5-1-9"))
+        };
+        for it in (1..=10).map(|index| (7, index)).chain([(8, 1)]) {
+            fs::write(file(it), "x").unwrap();
+        }
+        let command = MomentFlags::augment_args(Command::new("test").no_binary_name(true));
+        let moment = MomentFlags::from_arg_matches(&command.get_matches_from(flags)).unwrap();
+        let (url, mut runs) = (dir.path().to_str().unwrap(), 0);
+        let result = moment.read(url, &IdentityFlag::default(), |source| {
+            assert_eq!(source.names().len(), 11 - runs);
+            if let Some(it) = deleted.get(runs) {
+                fs::remove_file(file(*it)).unwrap();
             }
+            runs += 1;
             anyhow::ensure!(runs > failures, "a gap");
-            Ok(source.names().len())
+            Ok(())
         });
-        (result.map_err(|error| error.to_string()), runs)
+        (runs, result.err().map(|error| error.to_string()))
     }
 
     #[test]
-    fn only_work_that_fails_after_a_deletion_starts_again() {
-        assert_eq!(read(2, 2), (Ok(10), 3));
-        assert_eq!(read(0, 1), (Ok(10), 1));
-        assert_eq!(read(9, 0), (Err("a gap".to_owned()), 1));
-        assert_eq!(read(9, 1), (Err("a gap".to_owned()), 2));
+    fn only_work_that_fails_after_pruning_starts_again() {
+        let gap = || Some("a gap".to_owned());
+        assert_eq!(read(&[], 2, &[(7, 1), (7, 2)]), (3, None));
+        assert_eq!(read(&[], 0, &[(7, 1)]), (1, None));
+        assert_eq!(read(&[], 9, &[]), (1, gap()));
+        assert_eq!(read(&[], 9, &[(7, 1)]), (2, gap()));
     }
 
     #[test]
-    fn endless_pruning_is_named_as_the_cause() {
-        let (result, runs) = read(9, 9);
-        assert!(result.unwrap_err().contains("deleted faster"));
+    fn no_older_state_stands_in_for_a_deleted_one() {
+        let refused = (1, Some("a gap".to_owned()));
+        assert_eq!(read(&[], 1, &[(7, 10)]), refused);
+        assert_eq!(read(&[], 1, &[(8, 1)]), refused);
+        let time = ["--at-time", "2026-12-24T10:15:00Z"];
+        assert_eq!(read(&time, 1, &[(7, 1)]), refused);
+    }
+
+    #[test]
+    fn endless_pruning_is_named_beside_the_last_error() {
+        let (runs, error) = read(&[], 9, &Vec::from_iter((1..10).map(|index| (7, index))));
+        let error = error.unwrap();
+        assert!(error.contains("were pruned") && error.ends_with("a gap"));
         assert_eq!(runs, RESTARTS_MAX + 1);
     }
 }
