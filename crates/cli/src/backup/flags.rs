@@ -77,8 +77,8 @@ impl MomentFlags {
         let (url, keys) = (Location::parse(url)?, identity.keys()?);
         let open = || Backups::open(&url, self.timeline.timeline, keys.clone());
         match self.moment() {
-            // After pruning, a time may select a much older manual backup.
-            Some(RestoreGoal::Time(_)) => work(open()?),
+            // After pruning, these may select an older state: that of a manual backup.
+            Some(RestoreGoal::Time(_) | RestoreGoal::Revision(_)) => work(open()?),
             _ => Backups::read(open, work),
         }
     }

@@ -186,6 +186,7 @@ mod tests {
         assert_eq!(read(&[], 1, &[(8, 1)]), refused);
         let time = ["--at-time", "2026-12-24T10:15:00Z"];
         assert_eq!(read(&time, 1, &[(7, 1)]), refused);
+        assert_eq!(read(&["--at-revision", "2"], 1, &[(7, 1)]), refused);
     }
 
     #[test]
