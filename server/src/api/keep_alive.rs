@@ -9,7 +9,6 @@ use crate::{
     actor::Actor,
     error::ApiError,
     lease::Leases,
-    memory::Use,
     rpc::{Reply, ReplyStream, Requests},
     services::Services,
 };
@@ -101,7 +100,7 @@ impl Stream for KeepAlive {
         loop {
             if let Some(mut waiting) = this.waiting.take() {
                 // Without memory, the next renewal begins only after the queue has emptied.
-                if !this.actor.account().refuses_vital(Use::Standing) {
+                if !this.actor.account().refuses_reading_ahead() {
                     waiting.fill(|| this.poll_request(cx));
                 }
                 let answer = waiting.poll_answer(cx);

@@ -170,11 +170,18 @@ impl ConnectionMemory {
 
     /// Like [`Self::refuses_more`], for a small call that may use more of the reserve.
     pub fn refuses_vital(&self, used_for: Use) -> bool {
-        let ceiling = match used_for {
-            Use::Standing => Ceiling::VitalStreams,
-            _ => Ceiling::VitalCalls,
-        };
-        self.exceeds(used_for, 0, [ceiling; 2])
+        if used_for != Use::Standing {
+            return self.exceeds(used_for, 0, [Ceiling::VitalCalls; 2]);
+        }
+        // Calls and unread requests may pass the ceiling of streams, so only what stands counts for it.
+        self.0.as_ref().is_some_and(|it| it.pool.admits_no_stream())
+            || self.exceeds(used_for, 0, [Ceiling::VitalStreams, Ceiling::Calls])
+    }
+
+    /// Whether a stream of keep-alives must not read ahead. That takes up to a MiB at once, so it ends
+    /// well below the share of operators.
+    pub fn refuses_reading_ahead(&self) -> bool {
+        self.exceeds(Use::Standing, 0, [Ceiling::VitalStreams; 2])
     }
 
     /// Whether this many counted bytes of requests that no handler has read are too many. Their refusal

@@ -27,7 +27,7 @@ use places::Places;
 use responses::ResponseLine;
 use std::sync::{
     Arc,
-    atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed},
 };
 use sternpost_config::MemoryShares;
 use tokio::sync::Notify;
@@ -75,11 +75,12 @@ enum Ceiling {
     Pool = 0,
     /// For new connections, and the streams and watches of light ones.
     Streams = 2,
-    /// For streams of keep-alives.
+    /// For streams of keep-alives, together with all other connections and streams.
     VitalStreams = 3,
     /// Beyond this, connections and streams would keep short calls out, so some are closed.
     Standing = 4,
-    /// For the calls of light connections.
+    /// For the calls of light connections, unread requests, and all that is held beside a stream of
+    /// keep-alives.
     Calls = 5,
     /// For health checks and operators' calls.
     VitalCalls = 6,
@@ -92,6 +93,8 @@ pub struct MemoryPool {
     /// One for each watch hub that may read the history.
     pub turns: Permits,
     size: AtomicUsize,
+    /// Whether a reduction since the last [`Self::excess`] has left no room for keep-alives.
+    is_squeezed: AtomicBool,
     /// By [`Use`]. Concurrent reports of a connection can make a counter negative for a moment.
     used: [AtomicIsize; POOL_USES],
     line: ResponseLine,
@@ -106,6 +109,7 @@ impl MemoryPool {
             deliveries: Permits::default(),
             turns: Permits::default(),
             size: AtomicUsize::new(0),
+            is_squeezed: AtomicBool::new(false),
             used: Default::default(),
             line: ResponseLine::new(),
             places: Places::default(),
@@ -118,7 +122,9 @@ impl MemoryPool {
     /// Changes the size. What is in use stays, so a reduction may take several calls.
     pub fn resize(&self, bytes: u64) {
         let bytes = bytes as usize;
-        self.size.store(bytes, Relaxed);
+        if self.size.swap(bytes, Relaxed) > bytes && self.admits_no_stream() {
+            self.is_squeezed.store(true, Relaxed);
+        }
         self.line.resize(bytes);
         for permits in [&self.deliveries, &self.turns] {
             permits.resize(HUBS_MIN.max(bytes / POOL_BYTES_PER_HUB));
@@ -165,11 +171,15 @@ impl MemoryPool {
     /// How much connections and their streams must release, because they have outgrown the pool.
     pub fn excess(&self) -> usize {
         let standing = self.bytes(Use::Standing);
-        if standing > self.ceiling(Ceiling::Standing) {
+        if self.is_squeezed.swap(false, Relaxed) || standing > self.ceiling(Ceiling::Standing) {
             standing.saturating_sub(self.size())
         } else {
             0
         }
+    }
+
+    fn admits_no_stream(&self) -> bool {
+        self.bytes(Use::Standing) >= self.ceiling(Ceiling::VitalStreams)
     }
 
     fn reserve_bytes(&self) -> usize {

@@ -96,7 +96,7 @@ fn only_small_requests_of_light_connections_pass_beyond_the_pool() {
 #[test]
 fn light_connections_use_up_the_reserve_for_streams_first_and_for_operators_last() {
     let pool = pool();
-    let (light, mut others) = (pool.account(), pool.account().charge(Use::Request, 0));
+    let (light, mut others) = (pool.account(), pool.account().charge(Use::Standing, 0));
     for (eighths, refused) in [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3), (6, 4)] {
         others.set((128 + eighths) * MIB);
         let refusals = [
@@ -107,6 +107,37 @@ fn light_connections_use_up_the_reserve_for_streams_first_and_for_operators_last
         ];
         assert_eq!(refusals, [0, 1, 2, 3].map(|nth| nth < refused), "{eighths}");
     }
+}
+
+#[test]
+fn requests_of_others_keep_out_a_stream_of_keep_alives_no_sooner_than_an_ordinary_call() {
+    let pool = pool();
+    let (light, mut others) = (pool.account(), pool.account().charge(Use::Request, 0));
+    for eighths in 1..=6 {
+        others.set((128 + eighths) * MIB);
+        let is_refused = light.refuses_vital(Use::Standing);
+        assert_eq!(is_refused, eighths >= 5, "{eighths}");
+        assert_eq!(light.refuses_reading_ahead(), eighths >= 3, "{eighths}");
+        assert_eq!(is_refused, light.refuses_more(Use::Request), "{eighths}");
+    }
+}
+
+#[test]
+fn a_pool_that_shrinks_until_it_refuses_keep_alives_closes_connections() {
+    let pool = MemoryPool::new(64 << 20);
+    let streams = pool.account().charge(Use::Standing, 64 * MIB);
+    pool.resize(62 << 20);
+    assert!(!pool.account().refuses_vital(Use::Standing));
+    assert_eq!(pool.excess(), 0);
+    pool.resize(123 << 19);
+    assert!(pool.account().refuses_vital(Use::Standing));
+    assert_eq!(pool.excess(), 5 * MIB / 2);
+
+    // Keep-alives that fill their own share close nothing.
+    drop(streams);
+    let _keep_alives = pool.account().charge(Use::Standing, 64 * MIB);
+    pool.resize(123 << 19);
+    assert_eq!(pool.excess(), 0);
 }
 
 #[test]

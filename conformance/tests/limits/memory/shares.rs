@@ -124,6 +124,15 @@ async fn unread_requests_stay_within_the_pool() {
     assert!(used < 96.0, "{used:.0} MiB");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_requests_in_a_full_pool_keep_out_no_keep_alives() {
+    let target = start();
+    fillers::grant(&target.client().await, 1).await.unwrap();
+    let _open = fillers::connections(target.endpoint());
+    let _unread = fillers::unread_keep_alives(target.endpoint());
+    operate(target.endpoint()).await.unwrap();
+}
+
 /// Each member runs in its own group.
 fn spawn_all(cluster: &mut Cluster, groups: &[Group]) {
     for (nth, group) in groups.iter().enumerate() {
