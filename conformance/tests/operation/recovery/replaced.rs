@@ -71,10 +71,8 @@ fn roll_back(site: &mut Site) -> i64 {
 #[test]
 fn a_restore_asks_before_it_gives_up_the_writes_that_a_rollback_has_lost() {
     let mut site = archiving_site();
-    // A stop flushes the store, so that the copy has this revision there, and not only in its log.
+    // The new timeline begins at the end of the last file that has no lost write.
     site.hosts.wait_archived(0..1, site.revision);
-    site.hosts.stop(0);
-    site.start_all();
     let (shared, lost) = (site.revision, roll_back(&mut site));
     let [old, new] = go_on(&mut site);
 
