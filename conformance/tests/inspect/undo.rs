@@ -2,8 +2,10 @@
 
 use super::undo_model::{delete, put, txn};
 use super::{LIMIT, etcdctl, json, put_all, server, sternpost};
+use std::path::Path;
+use sternpost_conformance::snapshots::{self, ToolOutput};
 use sternpost_conformance::target::{Kind, Plan, Target};
-use sternpost_conformance::{snapshots::ToolOutput, wait};
+use sternpost_conformance::wait;
 
 pub const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
 
@@ -166,28 +168,89 @@ async fn a_revision_beyond_the_limits_of_one_message_is_undone() {
     }
 }
 
+fn archiving_to(backups: &Path) -> Target {
+    let flags = format!(
+        "--bcrypt-cost=4 --sternpost-backup-url={} --sternpost-backup-archive-interval=1s",
+        backups.display()
+    );
+    let target = server(&flags)
+        .flag("--sternpost-backup-schedule=0 0 1 1 *")
+        .start();
+    wait_archived(backups, 1);
+    target
+}
+
+fn wait_archived(backups: &Path, revision: i64) {
+    let line = format!("backup extract --url {} --prefix /", backups.display());
+    let text = format!("at revision {revision} ");
+    wait::until(&text, LIMIT, || {
+        sternpost(&line).errors.contains(&text).then_some(())
+    });
+}
+
+#[test]
+fn a_backup_that_is_ahead_of_the_archive_hides_no_history_that_the_cluster_continues() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = dir.path().join("backups");
+    std::fs::create_dir(&backups).unwrap();
+    let mut target = archiving_to(&backups);
+    let (home, data) = (
+        dir.path().display(),
+        target.data_dir().display().to_string(),
+    );
+    let while_stopped = |target: &mut Target, script: &str| {
+        target.stop();
+        let script = format!("cd {home}; {script}");
+        let output = snapshots::run(Path::new("/bin/sh"), &["-ec", &script]);
+        assert_eq!(output.code, 0, "{output:?}");
+        target.restart();
+    };
+    let save_and_count = |target: &Target, copy: &str| {
+        done(target, &format!("backup save --url {home}/{copy}"));
+        let listed = done(target, &format!("history /a --url {home}/{copy}"));
+        listed.lines().count()
+    };
+    ctl(&target, "put /a 1; del /a");
+    wait_archived(&backups, 3);
+    while_stopped(
+        &mut target,
+        &format!("cp -a {data} data3; cp -a backups backups3"),
+    );
+    ctl(&target, "put /b 1");
+    wait_archived(&backups, 4);
+    while_stopped(
+        &mut target,
+        "for it in one two three; do cp -a backups $it; done",
+    );
+
+    ctl(&target, "compact 4; put /c 1");
+    assert_eq!(save_and_count(&target, "one"), 2);
+    done(&target, &format!("undo 3 --url {home}/one --yes"));
+    assert_eq!(ctl(&target, "get /a"), "/a 1");
+    ctl(&target, "del /a; compact 7");
+    assert_eq!(save_and_count(&target, "two"), 0, "nothing fills the gap");
+
+    let roll_back = format!("rm -r {data} backups; mv data3 {data}; mv backups3 backups");
+    while_stopped(&mut target, &roll_back);
+    ctl(&target, "put /b 2; compact 4; put /c 1");
+    assert_eq!(
+        save_and_count(&target, "three"),
+        0,
+        "its revision 4 is lost"
+    );
+}
+
 #[test]
 fn the_backups_stand_in_for_a_compacted_history() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("--url {}", dir.path().display());
-    let flags = format!(
-        "--bcrypt-cost=4 --sternpost-backup-url={} --sternpost-backup-archive-interval=1s",
-        dir.path().display()
-    );
-    let target = server(&flags).start();
-    let wait_for = |text: &str| {
-        let line = format!("backup extract {url} --prefix /");
-        wait::until(text, LIMIT, || {
-            sternpost(&line).errors.contains(text).then_some(())
-        });
-    };
-    wait_for("at revision 1 ");
+    let target = archiving_to(dir.path());
     ctl(
         &target,
         "put /a 1; put /b 2; put /c 3; del --prefix /; put /b new",
     );
     ctl(&target, "put /c new; del /c; compact 8");
-    wait_for("at revision 8 ");
+    wait_archived(dir.path(), 8);
     done(&target, &format!("backup save {url}"));
     let listed = json(&done(&target, &format!("history /a {url} -w json")));
     assert!(

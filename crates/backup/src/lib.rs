@@ -27,6 +27,7 @@
 mod aws_profile;
 mod azure;
 mod catalog;
+mod changes;
 mod checksums;
 mod credentials;
 mod description;

@@ -70,8 +70,9 @@ impl History {
         let mut list = List::new(keys, self.limit.get());
         let mut from = 1;
         if self.archive.is_set() {
-            let span = self.archive.read(&now, 0, |change, unix_millis| {
-                list.add(&change, unix_millis);
+            let compacted = runtime.block_on(live.compact_revision(&list.keys))?;
+            let span = self.archive.read(&now, compacted, 0, |change, millis| {
+                list.add(&change, millis);
                 Ok(())
             })?;
             list.drop_before(span.first);

@@ -4,7 +4,7 @@ use super::Change;
 use crate::backup::{Backups, IdentityFlag, Recovery, TimelineFlag};
 use anyhow::ensure;
 use clap::Args;
-use sternpost_backup::{Location, RestoreGoal, RestorePlan};
+use sternpost_backup::{Location, RestoreGoal};
 use sternpost_datadir::snapshot::Compactions;
 use sternpost_proto::etcdserverpb::ResponseHeader;
 
@@ -37,10 +37,11 @@ impl ArchiveFlags {
 
     /// Visits the changes up to the newest archived one, with their times if these are known. They
     /// begin before the revision `from`, if the backups reach back that far without a gap. `live`
-    /// is a response of the cluster.
+    /// is a response of the cluster, which has the changes after the revision `compacted`.
     pub fn read(
         &self,
         live: &ResponseHeader,
+        compacted: i64,
         from: i64,
         mut visit: impl FnMut(Change, Option<i64>) -> anyhow::Result<()>,
     ) -> anyhow::Result<Span> {
@@ -52,8 +53,10 @@ impl ArchiveFlags {
             "--url has no backups of the cluster {cluster}: correct --url or --endpoints"
         );
         source.scope.cluster = Some(cluster);
-        let mut plan = source.target(&source.scope, Some(RestoreGoal::Latest))?;
-        begin_before(&mut plan, from);
+        let newest = source.target(&source.scope, Some(RestoreGoal::Latest))?;
+        let plan = newest.end_with_archive(&source.repository, compacted..=live.revision);
+        let mut plan = source.runtime.block_on(plan)?;
+        plan.begin_before(from);
         let mut recovery = Recovery::of(&source, plan)?;
         let first = Compactions::of(&recovery.base.file)?.scheduled.max(1) + 1;
         recovery.each_change(&mut |after, unix_millis| {
@@ -63,14 +66,4 @@ impl ArchiveFlags {
         let last = recovery.reached.revision;
         Ok(Span { first, last })
     }
-}
-
-/// Passes over the full backups from the revision `from` on, while an earlier one can stand in.
-fn begin_before(plan: &mut RestorePlan, from: i64) {
-    let oldest = plan.timeline.ranges().last().map(|range| range.first);
-    while let Some(full) = plan.files().map(|(full, _)| full.clone())
-        && full.name.revision >= from
-        && oldest.is_some_and(|oldest| oldest != full.name)
-        && plan.skip(&full)
-    {}
 }

@@ -47,6 +47,10 @@ impl<'a> Live<'a> {
 
     /// The revision of the last compaction, or 0. Only a watch is told that.
     pub async fn compact_revision(&self, keys: &Keys) -> anyhow::Result<i64> {
+        // Without a compaction, the watch might search the whole history.
+        if self.probe(keys, 1).await.is_ok() {
+            return Ok(0);
+        }
         let mut changes = self.changes(keys, 1).await?;
         let Err(error) = changes.read_to(1, |_| Ok(())).await else {
             return Ok(0);

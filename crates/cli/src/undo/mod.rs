@@ -102,14 +102,15 @@ impl Undo {
         match runtime.block_on(Plan::of_live(live, keys, revision)) {
             Err(error) if matches!(error.downcast_ref(), Some(KeyError::Compacted(_))) => {
                 // Skipped revisions count as compacted too.
+                let compacted = runtime.block_on(live.compact_revision(keys))?;
                 ensure!(
-                    revision <= runtime.block_on(live.compact_revision(keys))?,
+                    revision <= compacted,
                     "a restore has skipped revision {revision}, so it changed nothing in this cluster: `history` lists the revisions that did"
                 );
                 if !self.archive.is_set() {
                     bail!("revision {revision} is compacted: name the backups with --url");
                 }
-                Plan::of_archive(&self.archive, &now, keys, revision)
+                Plan::of_archive(&self.archive, &now, compacted, keys, revision)
             }
             other => other,
         }

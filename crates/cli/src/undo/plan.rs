@@ -73,12 +73,13 @@ impl Plan {
     pub fn of_archive(
         archive: &ArchiveFlags,
         live: &ResponseHeader,
+        compacted: i64,
         keys: &Keys,
         revision: i64,
     ) -> anyhow::Result<Self> {
         let mut plan = Self::new(revision)?;
         let (mut earlier, mut positions) = (Spool::<KeyValue>::new()?, ByKey::default());
-        let Span { first, last } = archive.read(live, revision, |mut change, _| {
+        let Span { first, last } = archive.read(live, compacted, revision, |mut change, _| {
             let key = &change.after.key;
             if !keys.contains(key) {
                 return Ok(());
