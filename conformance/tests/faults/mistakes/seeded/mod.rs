@@ -5,7 +5,7 @@ mod draw;
 mod site;
 
 use super::steps;
-use draw::{Disaster, Draw, Mistake, Usage, WrongData};
+use draw::{Disaster, Draw, Membership, Mistake, Usage, WrongData};
 use site::{STANDBY, Site, VOTERS};
 use std::fs;
 use sternpost_conformance::cluster::START_LIMIT;
@@ -43,7 +43,9 @@ async fn run(draw: &Draw) {
     let intact = match draw.disaster {
         Disaster::DamagedFile { member, place } => damage_file(&mut site, member, place).await,
         Disaster::DamagedLog { member, place } => damage_log(&mut site, member, place).await,
-        Disaster::ForcedInPlace { member } => return force_in_place(&mut site, member).await,
+        Disaster::ForcedInPlace { member } => {
+            return force_in_place(&mut site, member, draw.membership).await;
+        }
         Disaster::DamagedLeader => damage_leader(&mut site).await,
         Disaster::RevertedVoters => revert_voters(&mut site).await,
     };
@@ -188,7 +190,7 @@ async fn revert_voters(site: &mut Site) -> usize {
 }
 
 /// Afterwards, only the disks of the removed members have the writes since the copy.
-async fn force_in_place(site: &mut Site, member: usize) {
+async fn force_in_place(site: &mut Site, member: usize, membership: Membership) {
     let copy = site.copy(member);
     site.outdate_copies().await;
     let acknowledged = site.stop_load().await;
@@ -203,5 +205,9 @@ async fn force_in_place(site: &mut Site, member: usize) {
     site.cluster.wait_end(witness);
     site.cluster.kill_all();
     let disk = site.take_data(witness);
+    if membership == Membership::Automatic {
+        // The member stays stopped until its operator has chosen this history.
+        fs::remove_file(disk.join("member/rival")).expect("the member has marked its data");
+    }
     site.assert_disk_has(witness, &disk, acknowledged).await;
 }
