@@ -123,7 +123,14 @@ impl Observer {
             };
             request.send(stream)
         });
-        answer.await.expect("a probe doesn't panic").ok()
+        let answer = answer.await.expect("a probe doesn't panic");
+        // A signal lacks the reason, which differs between the servers.
+        match &answer {
+            Ok(page) if page.status == 200 => {}
+            Ok(page) => println!("{}{path}: {:?}", self.endpoint, page.body),
+            Err(error) => println!("{}{path}: {error}", self.endpoint),
+        }
+        answer.ok()
     }
 }
 
