@@ -85,7 +85,6 @@ async fn a_flipped_bit_is_never_served() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Runs the offline command `check` on a copy of the data directory.
 /// RocksDB would never return from reading this record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manifest_record_of_a_recycled_type_is_refused() {
@@ -98,6 +97,7 @@ async fn a_manifest_record_of_a_recycled_type_is_refused() {
     assert_refused(&verdict, &["MANIFEST", "type of a record"]);
 }
 
+/// Runs the offline command `check` on a copy of the data directory.
 fn check(copy: &DataDirCopy) -> ToolOutput {
     tool(Kind::Sternpost, &["check", &name(&copy.data_dir())])
 }
