@@ -5,7 +5,7 @@
 
 mod compare;
 
-pub use compare::{Comparison, Relation, compare, has_other_id};
+pub use compare::{Comparison, Relation, compare, has_other_id, shared_revision};
 
 use crate::{
     Entry, EntryPayload, EtcdMembers, Fault, LogMark, ReadView, StatePoint,

@@ -188,6 +188,14 @@ fn wait_archived(backups: &Path, revision: i64) {
     });
 }
 
+fn run_while_stopped(target: &mut Target, dir: &Path, script: &str) {
+    target.stop();
+    let script = format!("cd {}; {script}", dir.display());
+    let output = snapshots::run(Path::new("/bin/sh"), &["-ec", &script]);
+    assert_eq!(output.code, 0, "{output:?}");
+    target.restart();
+}
+
 #[test]
 fn a_backup_that_is_ahead_of_the_archive_hides_no_history_that_the_cluster_continues() {
     let dir = tempfile::tempdir().unwrap();
@@ -198,13 +206,8 @@ fn a_backup_that_is_ahead_of_the_archive_hides_no_history_that_the_cluster_conti
         dir.path().display(),
         target.data_dir().display().to_string(),
     );
-    let while_stopped = |target: &mut Target, script: &str| {
-        target.stop();
-        let script = format!("cd {home}; {script}");
-        let output = snapshots::run(Path::new("/bin/sh"), &["-ec", &script]);
-        assert_eq!(output.code, 0, "{output:?}");
-        target.restart();
-    };
+    let while_stopped =
+        |target: &mut Target, script: &str| run_while_stopped(target, dir.path(), script);
     let save_and_count = |target: &Target, copy: &str| {
         done(target, &format!("backup save --url {home}/{copy}"));
         let listed = done(target, &format!("history /a --url {home}/{copy}"));
@@ -238,6 +241,64 @@ fn a_backup_that_is_ahead_of_the_archive_hides_no_history_that_the_cluster_conti
         0,
         "its revision 4 is lost"
     );
+}
+
+/// The lost history differs only in a value that is overwritten, so no key shows the rollback.
+#[test]
+fn the_backups_of_lost_writes_are_not_taken_for_the_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = dir.path().join("backups");
+    std::fs::create_dir(&backups).unwrap();
+    let mut target = archiving_to(&backups);
+    let (home, data) = (
+        dir.path().display(),
+        target.data_dir().display().to_string(),
+    );
+    let while_stopped =
+        |target: &mut Target, script: &str| run_while_stopped(target, dir.path(), script);
+    ctl(&target, "put /a 1; put /a 2");
+    wait_archived(&backups, 3);
+    while_stopped(
+        &mut target,
+        &format!("cp -a {data} data3; cp -a backups backups3"),
+    );
+    ctl(&target, "put /b lost; put /b last");
+    wait_archived(&backups, 5);
+    done(&target, &format!("backup save --url {home}/saved"));
+    let roll_back = format!("mv backups lost; mv backups3 backups; rm -r {data}; mv data3 {data}");
+    while_stopped(&mut target, &roll_back);
+    ctl(&target, "put /b kept; put /b last; put /c 1; compact 5");
+
+    for url in ["lost", "saved"].map(|it| format!("--url {home}/{it}")) {
+        let cause = "after revision 3 aren't known to be this cluster's history";
+        assert_fails(&target, &format!("undo 5 {url} --yes"), cause);
+        let listed = json(&done(&target, &format!("history --prefix / {url} -w json")));
+        let listed = listed.as_array().unwrap().iter();
+        assert_eq!(Vec::from_iter(listed.map(|it| &it["revision"])), [6, 3, 2]);
+    }
+    done(&target, &format!("undo 3 --url {home}/lost --yes"));
+    wait_archived(&backups, 7);
+    done(&target, &format!("undo 5 --url {home}/backups --yes"));
+    assert_eq!(ctl(&target, "get --prefix /"), "/a 1 /b kept /c 1");
+}
+
+#[test]
+fn backups_that_the_cluster_cannot_confirm_are_refused() {
+    for (kind, cause) in [
+        (Kind::Sternpost, "aren't known to be this cluster's history"),
+        (Kind::Etcd, "can confirm that backups are its own"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let url = format!("--url {}/backups", dir.path().display());
+        let mut target = Target::fresh(kind);
+        ctl(&target, "put /a lost; put /a last");
+        done(&target, &format!("backup save {url}"));
+        let empty = format!("rm -r {}", target.data_dir().display());
+        run_while_stopped(&mut target, dir.path(), &empty);
+        ctl(&target, "put /a kept; put /a last; compact 3");
+        assert_fails(&target, &format!("undo 3 {url} --yes"), cause);
+        assert_fails(&target, &format!("history /a {url}"), cause);
+    }
 }
 
 #[test]

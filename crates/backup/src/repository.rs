@@ -338,7 +338,7 @@ impl Repository {
     }
 
     /// Downloads one increment.
-    pub(crate) async fn increment(&self, backup: &Backup) -> anyhow::Result<Increment> {
+    pub async fn increment(&self, backup: &Backup) -> anyhow::Result<Increment> {
         self.decode(self.read(backup, "").await?)
     }
 

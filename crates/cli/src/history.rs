@@ -21,7 +21,7 @@ const KEYS_NAMED: usize = 3;
 /// Each line is a revision that `undo` can revert. It shows how many of the selected keys were put
 /// and deleted, how many keys the revision changed in the whole store, and the first keys. With
 /// --url, the list includes what is compacted, and the times that the backups have recorded.
-/// Also works with etcd.
+/// Without --url, it also works with etcd.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -70,12 +70,20 @@ impl History {
         let mut list = List::new(keys, self.limit.get());
         let mut from = 1;
         if self.archive.is_set() {
-            let compacted = runtime.block_on(live.compact_revision(&list.keys))?;
-            let span = self.archive.read(&now, compacted, 0, |change, millis| {
-                list.add(&change, millis);
-                Ok(())
-            })?;
+            let keys = list.keys.clone();
+            let span = self
+                .archive
+                .read(&runtime, &live, &keys, 0, |change, millis| {
+                    list.add(&change, millis);
+                    Ok(())
+                })?;
             list.drop_before(span.first);
+            if span.has_parted {
+                eprintln!(
+                    "the backups after revision {} are left out: they aren't known to be this cluster's history",
+                    span.last
+                );
+            }
             from = span.last + 1;
         }
         runtime.block_on(list.add_live(&live, from, now.revision))?;

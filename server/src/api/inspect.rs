@@ -76,6 +76,13 @@ impl Inspect for Services {
         rpc::unary(self, request, session).await
     }
 
+    async fn terms(
+        self: Arc<Self>,
+        request: rpc::Request<pb::TermsRequest>,
+    ) -> rpc::Response<pb::TermsResponse> {
+        rpc::unary(self, request, terms).await
+    }
+
     async fn traffic(
         self: Arc<Self>,
         request: rpc::Request<pb::TrafficRequest>,
@@ -292,6 +299,16 @@ async fn session(
         is_admin: member.check_permission(&actor, |it| it.admin()).is_ok(),
         console_writes: member.config.sternpost_console == ConsoleMode::Write,
     })
+}
+
+async fn terms(
+    services: Arc<Services>,
+    _: Actor,
+    _: pb::TermsRequest,
+) -> Result<pb::TermsResponse, Status> {
+    services.reader.read_index().await?;
+    let history = Some(services.member.node.reads().view().term_history());
+    Ok(pb::TermsResponse { history })
 }
 
 /// Returns a view for a linearizable read. Fails if the caller may not read the range.

@@ -23,7 +23,7 @@ pub fn method_policy(path: &str) -> MethodPolicy {
         ("/etcdserverpb.Lease", "LeaseRevoke") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Status") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Alarm") => MethodPolicy::PerRequest,
-        ("/sternpostpb.Inspect", "Browse" | "Search" | "History" | "Session") => {
+        ("/sternpostpb.Inspect", "Browse" | "Search" | "History" | "Session" | "Terms") => {
             MethodPolicy::AnyUser
         }
         // For keys, leases, watches, members and users, the permission depends on the request. Some

@@ -80,6 +80,25 @@ pub fn has_other_id(history: &History, term: u64, id: u64) -> bool {
     id != 0 && spans(history).any(|it| it.term == term && ![0, id].contains(&it.id))
 }
 
+/// The revision up to which `whole` is known to have the changes of `part`.
+///
+/// The term in which a cluster's last etcd member leaves has no ID. The takeover's ID stands in.
+pub fn shared_revision(whole: &History, part: &History) -> Option<i64> {
+    let named = |history: &History| {
+        let mut named = history.clone();
+        for span in named.applied.iter_mut().filter(|it| it.id == 0) {
+            span.id = history.takeover;
+        }
+        named
+    };
+    // A term of one entry may be a forced one, whose ID repeats with each copy of the member.
+    let mut whole = named(whole);
+    for spans in [&mut whole.applied, &mut whole.inherited] {
+        spans.retain(|it| it.first < it.last);
+    }
+    shared_end(&whole, &named(part)).map(|(_, revision)| revision)
+}
+
 /// Raft may replace an entry that is only logged. But it takes entries of equal terms and indexes as
 /// equal, so the IDs of all terms must agree.
 fn have_parted(one: &History, other: &History) -> bool {

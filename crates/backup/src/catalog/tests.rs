@@ -396,32 +396,30 @@ fn a_backup_that_was_encrypted_after_the_last_heartbeat_names_the_keys() {
 }
 
 /// The revision of the full backup with which the changes from `from` on are read.
-async fn base_of_changes(files: &Files, from: i64) -> i64 {
-    let dir = tempfile::tempdir().unwrap();
-    let location = Location::parse(dir.path().to_str().unwrap()).unwrap();
-    let repository = Repository::open(&location).unwrap();
+fn base_of_changes(files: &Files, from: i64, compacted: i64) -> i64 {
     let timeline = files.catalog().timelines.remove(0);
     let newest = timeline.latest().unwrap().index;
-    let plan = RestorePlan::at(timeline, newest).end_with_archive(&repository, 0..=100);
-    let mut plan = plan.await.unwrap();
+    let plan = RestorePlan::at(timeline, newest);
+    let plan = plan.end_with_archive(compacted, |it| Ok(Some(it.name.revision)));
+    let mut plan = plan.unwrap();
     plan.begin_before(from);
     plan.files().unwrap().0.name.revision
 }
 
-#[tokio::test]
-async fn past_changes_are_read_from_the_last_full_backup_before_them() {
+#[test]
+fn past_changes_are_read_from_the_last_full_backup_before_them() {
     let mut files = Files::default();
     files.full(&[1], 10, 1, Reason::Schedule);
     files.full(&[1], 15, 2, Reason::Schedule);
     files.increment(10, 20, 2);
     for (from, base) in [(0, 10), (15, 10), (16, 15)] {
-        assert_eq!(base_of_changes(&files, from).await, base);
+        assert_eq!(base_of_changes(&files, from, 0), base);
     }
     // An election has added an entry that changes nothing.
     files.full(&[1], 20, 3, Reason::Schedule);
     files.0[2].0.name.index += 1;
-    assert_eq!(base_of_changes(&files, 0).await, 10);
+    assert_eq!(base_of_changes(&files, 0, 50), 10);
     files.full(&[1], 101, 4, Reason::Manual);
-    let base = base_of_changes(&files, 0).await;
-    assert_eq!(base, 101, "the backups are ahead of the cluster");
+    assert_eq!(base_of_changes(&files, 0, 20), 10);
+    assert_eq!(base_of_changes(&files, 0, 21), 101, "nothing fills the gap");
 }

@@ -12,7 +12,10 @@ use sternpost_backup::{
 };
 use sternpost_datadir::snapshot::{self, Compactions, File, NoSpace};
 use sternpost_process::scratch::Scratch;
-use sternpost_proto::{internal::timeline::Cause, mvccpb::KeyValue};
+use sternpost_proto::{
+    internal::{History, timeline::Cause},
+    mvccpb::KeyValue,
+};
 use sternpost_storage::{HashKv, Importer, StatePoint};
 
 /// The number of rows that are hashed in one step.
@@ -123,6 +126,15 @@ impl<'a> Recovery<'a> {
                 _ => Ok(()),
             })
         })
+    }
+
+    /// The terms that the last file on the way to the target records.
+    pub fn history(&self) -> anyhow::Result<History> {
+        let last = self.plan.files().and_then(|(_, mut after)| after.pop());
+        match last {
+            Some(last) => self.source.history_in(last),
+            None => Ok(Context::of(&self.base.file)?.history),
+        }
     }
 
     /// The highest revision that the backups of this cluster and its relatives have.

@@ -1,11 +1,13 @@
 //! An open location with its timelines.
 
 use super::runtime;
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use std::collections::{HashMap, HashSet};
 use sternpost_backup::{
-    Catalog, Keys, LeftOut, Location, Name, Repository, RestoreGoal, RestorePlan, Scope, Timeline,
+    Backup, Catalog, Keys, LeftOut, Location, Name, Repository, RestoreGoal, RestorePlan, Scope,
+    Timeline,
 };
+use sternpost_proto::internal::History;
 use tokio::runtime::Runtime;
 
 /// How often a command starts again because files were deleted under it.
@@ -75,6 +77,13 @@ impl Backups {
             .timelines
             .iter()
             .filter(|it| self.scope.contains(it))
+    }
+
+    /// The terms up to the end of an increment; empty if it doesn't record them.
+    pub fn history_in(&self, increment: &Backup) -> anyhow::Result<History> {
+        let read = self.runtime.block_on(self.repository.increment(increment));
+        let read = read.map_err(|error| anyhow!("{increment}: {error}"))?;
+        Ok(read.history.unwrap_or_default())
     }
 
     /// The replaced timelines with writes that the current ones may lack.

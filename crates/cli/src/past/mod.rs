@@ -3,7 +3,7 @@
 mod archive;
 mod live;
 
-pub use archive::{ArchiveFlags, Span};
+pub use archive::ArchiveFlags;
 pub use live::{Changes, Live};
 
 use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};

@@ -7,9 +7,10 @@ use sternpost_proto::{
         self as pb, cluster_client::ClusterClient, kv_client::KvClient, lease_client::LeaseClient,
         maintenance_client::MaintenanceClient,
     },
+    internal::History,
     sternpostpb::{
         BackupsRequest, BackupsResponse, ChangeLimitsRequest, LimitsRequest, LimitsResponse,
-        ReportRequest, ReportResponse, TrafficRequest, TrafficResponse, UsageRequest,
+        ReportRequest, ReportResponse, TermsRequest, TrafficRequest, TrafficResponse, UsageRequest,
         UsageResponse, inspect_client::InspectClient,
     },
 };
@@ -80,6 +81,13 @@ impl Endpoint<'_> {
             InspectClient::new(channel).backups(request).await
         })
         .await
+    }
+
+    /// The terms of a Sternpost cluster, up to its last write.
+    pub async fn terms(&self) -> Result<History, RemoteError> {
+        let terms = async |channel, request| InspectClient::new(channel).terms(request).await;
+        let answer = self.call(self.cluster.command_timeout, TermsRequest {}, terms);
+        Ok(answer.await?.history.unwrap_or_default())
     }
 
     /// The member's status. Needs no quorum.

@@ -40,10 +40,7 @@ impl Deletions {
 
     /// Starts the watch.
     pub async fn follow(&mut self, live: &Live<'_>, keys: &Keys) -> anyhow::Result<()> {
-        let (known, now) = (self.known, live.probe(keys, 0).await?.revision);
-        if now < known {
-            bail!("the backups are ahead of the cluster: correct --url or --endpoints");
-        }
+        let known = self.known;
         self.watch = match live.deletions(keys, known + 1).await {
             Err(KeyError::Compacted(_)) => bail!(
                 "the changes after revision {known} are compacted, so later deletions are unknown: \

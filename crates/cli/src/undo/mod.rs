@@ -29,7 +29,7 @@ use tokio::runtime::Runtime;
 /// Shows the plan and asks. Then it restores the keys that the revision deleted or replaced, and
 /// deletes those that it created. A key that has changed since is skipped and reported, so you can
 /// interrupt the command and repeat it. A key gets its lease back, and is skipped if that has
-/// ended. `history` lists the revisions. Also works with etcd.
+/// ended. `history` lists the revisions. Without --url, it also works with etcd.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -110,7 +110,7 @@ impl Undo {
                 if !self.archive.is_set() {
                     bail!("revision {revision} is compacted: name the backups with --url");
                 }
-                Plan::of_archive(&self.archive, &now, compacted, keys, revision)
+                Plan::of_archive(&self.archive, runtime, live, keys, revision)
             }
             other => other,
         }

@@ -5,18 +5,15 @@ use super::{
     spool::{ByKey, Spool},
 };
 use crate::{
-    past::{ArchiveFlags, Change, Keys, Live, Span},
+    past::{ArchiveFlags, Change, Keys, Live},
     progress::counting,
     put_back::{PutBack, STEP_KEYS},
     remote::KeyError,
 };
-use anyhow::ensure;
 use std::{collections::HashSet, fmt};
 use sternpost_process::text::escape;
-use sternpost_proto::{
-    etcdserverpb::ResponseHeader,
-    mvccpb::{Event, KeyValue},
-};
+use sternpost_proto::mvccpb::{Event, KeyValue};
+use tokio::runtime::Runtime;
 
 /// How many keys the plan names.
 const KEYS_NAMED: usize = 20;
@@ -72,14 +69,14 @@ impl Plan {
     /// Reads the revision, and the deletions since, from the backups.
     pub fn of_archive(
         archive: &ArchiveFlags,
-        live: &ResponseHeader,
-        compacted: i64,
+        runtime: &Runtime,
+        live: &Live<'_>,
         keys: &Keys,
         revision: i64,
     ) -> anyhow::Result<Self> {
         let mut plan = Self::new(revision)?;
         let (mut earlier, mut positions) = (Spool::<KeyValue>::new()?, ByKey::default());
-        let Span { first, last } = archive.read(live, compacted, revision, |mut change, _| {
+        let span = archive.read(runtime, live, keys, revision, |mut change, _| {
             let key = &change.after.key;
             if !keys.contains(key) {
                 return Ok(());
@@ -100,15 +97,8 @@ impl Plan {
             }
             Ok(())
         })?;
-        ensure!(
-            first <= revision,
-            "the backups have the history without a gap only from revision {first} on: use `backup extract --into`"
-        );
-        ensure!(
-            revision <= last,
-            "the backups end at revision {last}: wait for the archive, or use `backup extract --into`"
-        );
-        plan.deletions.skip_to(last);
+        span.check_has(revision)?;
+        plan.deletions.skip_to(span.last);
         Ok(plan)
     }
 

@@ -109,6 +109,7 @@ async fn ghsa_q8m4_xhhv_38mg_methods_require_authentication() {
             "LeaseLeases",
             "LeaseKeepAlive",
             "Session",
+            "Terms",
         ];
         let name = path.rsplit('/').next().unwrap();
         if for_any_user.contains(&name) {

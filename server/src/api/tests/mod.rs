@@ -332,7 +332,7 @@ async fn every_method_has_a_service() {
     let server = TestServer::start().await;
     let port = Port::new(&server.services, &server.stopping);
     let known = &server.member.metrics.grpc;
-    assert_eq!(known.paths().count(), 62);
+    assert_eq!(known.paths().count(), 63);
     for path in known.paths() {
         let request = http::Request::post(path).body(ResponseBody::empty());
         let response = port.0.answer(request.unwrap(), &port.1).await;

@@ -35,6 +35,44 @@ const SECOND: [u64; 5] = [2, 22, 10, 50, 5];
 const THIRD: [u64; 5] = [3, 33, 51, 90, 8];
 
 #[test]
+fn two_histories_share_the_revisions_of_their_last_common_term() {
+    let taken_over = |takeover, history| History {
+        takeover,
+        ..history
+    };
+    let own = taken_over(7, applied(&[[1, 0, 1, 9, 3], SECOND, THIRD]));
+    for (case, other, expected) in [
+        ("lags", applied(&[SECOND, [3, 33, 51, 60, 6]]), Some(6)),
+        ("stayed in a term", applied(&[[2, 22, 10, 70, 9]]), Some(5)),
+        (
+            "repeats a term",
+            applied(&[SECOND, [3, 34, 51, 90, 8]]),
+            Some(5),
+        ),
+        ("has no IDs", applied(&[[1, 0, 1, 9, 3]]), None),
+        (
+            "has the takeover",
+            taken_over(7, applied(&[[1, 0, 1, 8, 2]])),
+            Some(2),
+        ),
+        (
+            "has another one",
+            taken_over(8, applied(&[[1, 0, 1, 8, 2]])),
+            None,
+        ),
+    ] {
+        assert_eq!(shared_revision(&own, &other), expected, "{case}");
+    }
+    let forced = |id| applied(&[SECOND, [3, id, 51, 90, 8], [4, 1, 91, 91, 8]]);
+    assert_eq!(shared_revision(&forced(33), &forced(34)), Some(5));
+    let restored = History {
+        inherited: vec![own.applied[1]],
+        ..applied(&[[2, 44, 1, 5, 20]])
+    };
+    assert_eq!(shared_revision(&restored, &own), Some(5));
+}
+
+#[test]
 fn only_histories_that_have_parted_conflict() {
     let own = history(&[SECOND, THIRD], &[[5, 55, 95, 95, 0]]);
     for (case, other, expected) in [
