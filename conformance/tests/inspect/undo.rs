@@ -283,6 +283,22 @@ fn the_backups_of_lost_writes_are_not_taken_for_the_history() {
 }
 
 #[test]
+fn a_cluster_confirms_its_backups_in_the_term_of_its_takeover() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let mut etcd = Plan::new(Kind::Etcd).data_dir(&data).start();
+    ctl(&etcd, "put /a 1");
+    etcd.stop();
+    let target = Plan::new(Kind::Sternpost).data_dir(&data).start();
+    let url = format!("--url {}/backups", dir.path().display());
+    ctl(&target, "put /a 2");
+    done(&target, &format!("backup save {url}"));
+    ctl(&target, "compact 3");
+    done(&target, &format!("undo 3 {url} --yes"));
+    assert_eq!(ctl(&target, "get /a"), "/a 1");
+}
+
+#[test]
 fn backups_that_the_cluster_cannot_confirm_are_refused() {
     for (kind, cause) in [
         (Kind::Sternpost, "aren't known to be this cluster's history"),

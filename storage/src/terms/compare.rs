@@ -84,19 +84,18 @@ pub fn has_other_id(history: &History, term: u64, id: u64) -> bool {
 ///
 /// The term in which a cluster's last etcd member leaves has no ID. The takeover's ID stands in.
 pub fn shared_revision(whole: &History, part: &History) -> Option<i64> {
-    let named = |history: &History| {
-        let mut named = history.clone();
-        for span in named.applied.iter_mut().filter(|it| it.id == 0) {
+    let named = |mut history: History| {
+        for span in history.applied.iter_mut().filter(|it| it.id == 0) {
             span.id = history.takeover;
         }
-        named
+        history
     };
     // A term of one entry may be a forced one, whose ID repeats with each copy of the member.
-    let mut whole = named(whole);
+    let mut whole = whole.clone();
     for spans in [&mut whole.applied, &mut whole.inherited] {
-        spans.retain(|it| it.first < it.last);
+        spans.retain(|it| it.id == 0 || it.first < it.last);
     }
-    shared_end(&whole, &named(part)).map(|(_, revision)| revision)
+    shared_end(&named(whole), &named(part.clone())).map(|(_, revision)| revision)
 }
 
 /// Raft may replace an entry that is only logged. But it takes entries of equal terms and indexes as

@@ -40,7 +40,7 @@ fn two_histories_share_the_revisions_of_their_last_common_term() {
         takeover,
         ..history
     };
-    let own = taken_over(7, applied(&[[1, 0, 1, 9, 3], SECOND, THIRD]));
+    let own = taken_over(7, applied(&[[1, 0, 9, 9, 3], SECOND, THIRD]));
     for (case, other, expected) in [
         ("lags", applied(&[SECOND, [3, 33, 51, 60, 6]]), Some(6)),
         ("stayed in a term", applied(&[[2, 22, 10, 70, 9]]), Some(5)),
@@ -49,15 +49,15 @@ fn two_histories_share_the_revisions_of_their_last_common_term() {
             applied(&[SECOND, [3, 34, 51, 90, 8]]),
             Some(5),
         ),
-        ("has no IDs", applied(&[[1, 0, 1, 9, 3]]), None),
+        ("has no IDs", applied(&[[1, 0, 9, 9, 3]]), None),
         (
             "has the takeover",
-            taken_over(7, applied(&[[1, 0, 1, 8, 2]])),
+            taken_over(7, applied(&[[1, 0, 8, 8, 2]])),
             Some(2),
         ),
         (
             "has another one",
-            taken_over(8, applied(&[[1, 0, 1, 8, 2]])),
+            taken_over(8, applied(&[[1, 0, 8, 8, 2]])),
             None,
         ),
     ] {
