@@ -420,6 +420,12 @@ impl RaftNode {
         self.unless_full(reclaimed).await.map(drop)
     }
 
+    /// Like [`Self::wait_compacted`], but also fails if the space of these rows can't be freed.
+    pub async fn wait_reclaimed(&self) -> Result<(), Fault> {
+        let reclaimed = self.reclaim(ReclaimRequest::Compaction);
+        self.unless_full(reclaimed).await?
+    }
+
     /// Returns freed disk space to the file system while the node serves requests.
     pub async fn defragment(&self) -> Result<(), Fault> {
         let reclaimed = self.reclaim(ReclaimRequest::Defragmentation);

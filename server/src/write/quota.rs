@@ -119,10 +119,10 @@ impl Quota {
     /// Raises the alarm if `cost` exceeds the quota even without the compacted versions.
     async fn enforce_limit(&self, cost: u64) -> Result<(), ApiError> {
         if self.exceeds(cost) && !self.has_raised_no_space() {
-            // This member's full disk is no reason for an alarm, which would affect all members.
-            self.in_time(self.proposer.member.node.wait_compacted())
+            // The alarm affects all members, so this one's lag or disk is no reason for it.
+            self.in_time(self.drop_compacted(cost))
                 .await?
-                .map_err(|_full| ApiError::RequestTooManyRequests)
+                .ok_or(ApiError::RequestTooManyRequests)
                 .inspect_err(|_| AdmissionEvent::SpaceRefused.count())?;
         }
         if !self.exceeds(cost) {
@@ -131,6 +131,23 @@ impl Quota {
         AdmissionEvent::SpaceRefused.count();
         self.raise_no_space().await;
         Err(ApiError::NoSpace)
+    }
+
+    /// Waits until `cost` fits, or the store has no versions that the cluster has compacted. `None`
+    /// if this member can't get there.
+    async fn drop_compacted(&self, cost: u64) -> Option<()> {
+        let node = &self.proposer.member.node;
+        let compacted = || node.reads().view().compact_revision();
+        loop {
+            let dropped = compacted();
+            node.wait_reclaimed().await.ok()?;
+            if self.exceeds(cost) {
+                node.read_index().await.ok()?;
+            }
+            if !self.exceeds(cost) || compacted() == dropped {
+                return Some(());
+            }
+        }
     }
 
     /// Waits until a write fits on the volume, unless the cluster doesn't depend on that.
