@@ -26,6 +26,28 @@ impl Site {
         site
     }
 
+    /// Three voters with one write.
+    fn of_voters(joins: bool) -> Self {
+        let mut site = Self::new(3);
+        site.joins = joins;
+        site.start_all();
+        poll("all three vote", || {
+            (0..3).all(|nth| site.status(nth).is_some_and(|it| !it.is_learner))
+        });
+        site.write(0);
+        (0..3).for_each(|nth| site.assert_keys(nth));
+        site
+    }
+
+    /// Runs the first member with `--force-new-cluster`, for the time of `meanwhile`.
+    fn force_and_kill(&mut self, meanwhile: fn(&mut Self)) {
+        self.kill_all();
+        self.start_forced(0);
+        poll("the forced member serves", || self.hosts.is_ready(0));
+        meanwhile(self);
+        self.hosts.kill(0);
+    }
+
     fn kill_all(&mut self) {
         self.members.clone().for_each(|nth| self.hosts.kill(nth));
     }
@@ -112,12 +134,7 @@ fn an_old_majority_stays_stopped_once_a_forced_member_has_removed_it() {
 
 #[test]
 fn joined_members_with_further_writes_stay_stopped_too() {
-    let mut site = Site::new(3);
-    site.joins = true;
-    site.start_all();
-    poll("all three vote", || {
-        (0..3).all(|nth| site.status(nth).is_some_and(|it| !it.is_learner))
-    });
+    let mut site = Site::of_voters(true);
     site.hosts.kill(0);
     // The second write makes the log record that the first is committed.
     (0..2).for_each(|_| site.write(1));
@@ -149,6 +166,60 @@ fn joined_members_with_further_writes_stay_stopped_too() {
     site.run("rm volume1/member/rival");
     (1..3).for_each(|nth| site.start(nth, "new"));
     site.assert_keys(1);
+}
+
+#[test]
+fn a_forced_member_without_writes_gives_way_to_the_majority_that_it_has_left() {
+    for (joins, keeps_flag) in [(false, false), (false, true), (true, false)] {
+        let mut site = Site::of_voters(joins);
+        site.force_and_kill(|_| {});
+        // A start that finds nobody changes nothing. A joined member would wait for a second one.
+        if !joins {
+            site.start(0, "new");
+            site.assert_keys(0);
+            site.hosts.kill(0);
+        }
+        (1..3).for_each(|nth| site.start(nth, "new"));
+        site.write(1);
+        site.flags.extend(keeps_flag.then(|| FORCE.to_owned()));
+        site.start(0, "new");
+        site.wait_refused(0, SIBLING, 1);
+        site.write(2);
+        (1..3).for_each(|nth| site.assert_keys(nth));
+    }
+}
+
+#[test]
+fn a_copy_of_a_forced_member_serves_on_another_host() {
+    let mut site = Site::of_voters(false);
+    site.force_and_kill(|_| {});
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    site.assert_keys(1);
+    site.run("cp -a volume0 volume3");
+    site.start_among(3, "new", &[3]);
+    site.assert_keys(3);
+}
+
+#[test]
+fn a_forced_member_stays_if_it_has_a_write_that_the_majority_lacks() {
+    let put: fn(&mut Site) = |site| site.write(0);
+    let add_role: fn(&mut Site) = |site| site.etcdctl(0, "role add reader");
+    for (before, after) in [(None, Some(put)), (None, Some(add_role)), (Some(put), None)] {
+        let mut site = Site::of_voters(false);
+        if let Some(write) = before {
+            site.kill_all();
+            site.run("cp -a volume1 old1 && cp -a volume2 old2");
+            site.start_all();
+            write(&mut site);
+            site.kill_all();
+            site.run("rm -r volume1 volume2 && mv old1 volume1 && mv old2 volume2");
+        }
+        site.force_and_kill(after.unwrap_or(|_| {}));
+        (1..3).for_each(|nth| site.start(nth, "new"));
+        site.read(1);
+        site.start(0, "new");
+        site.assert_keys(0);
+    }
 }
 
 #[test]

@@ -27,6 +27,7 @@ mod restore;
 mod rivals;
 mod round;
 mod stopped;
+mod unwritten;
 mod urls;
 
 pub use aside::retire;

@@ -2,13 +2,15 @@
 //!
 //! Clients list the hosts of both, so they would see two histories. A new cluster of one gives way to
 //! a quorum on its old hosts. It asks only once it answers, so of two that start together, at least one
-//! sees the other. Old members that start later give way to the new cluster. A marker keeps the loser
+//! sees the other. Old members that start later give way to the new cluster. If a forced member is down
+//! at that time and has no writes of its own, it gives way at its next start. A marker keeps the loser
 //! stopped, or it would serve while its rival restarts.
 
 use super::{
     DataDir,
     others::PATIENCE,
     round::{Round, is_majority},
+    unwritten::Unwritten,
 };
 use anyhow::{anyhow, bail};
 use std::{
@@ -32,6 +34,8 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// For this long, hosts that boot together may still bring up a restored cluster. Later, a process at
 /// the address of a dead peer must not stop a majority.
 const BOOT_TIME: Duration = Duration::from_secs(600);
+/// A member that has learned of its removal still answers for a second.
+const REMOVED_EXIT_TIME: Duration = Duration::from_secs(2);
 
 /// Records that the member in `dir` begins a cluster alone, and the peer URLs of its former cluster.
 pub fn leave_behind<'a>(dir: &Path, urls: impl IntoIterator<Item = &'a String>) -> io::Result<()> {
@@ -49,6 +53,9 @@ pub struct RivalCheck {
     limit: Duration,
     /// The other hosts of the cluster whose place this member takes, if it has yet to look at them.
     left_behind: Option<Vec<String>>,
+    /// What an earlier forced start has recorded, with only the other hosts.
+    forced: Option<Unwritten>,
+    own_urls: Vec<String>,
     /// The peers that have not yet answered as members of this cluster.
     doubted: Vec<String>,
 }
@@ -64,12 +71,18 @@ impl RivalCheck {
         node.endpoint().guard().may_have_rival.send_replace(true);
         let limit = 2 * config.election_timeout;
         let former = Marker::LeftBehind.read(&dir.member)?;
+        let mut forced = Unwritten::read(&dir.member)?;
+        if let Some(it) = &mut forced {
+            it.hosts = other_hosts(&it.hosts.join("\n"), config);
+        }
         Ok(Self {
             node: node.clone(),
             transport: transport.with_idle_timeout(limit),
             dir: dir.member.clone(),
             limit,
             left_behind: former.map(|it| other_hosts(&it, config)),
+            forced,
+            own_urls: own_urls(config),
             doubted: Vec::new(),
         })
     }
@@ -80,8 +93,15 @@ impl RivalCheck {
         if let Some(hosts) = &self.left_behind {
             if peers.is_empty() {
                 self.look_at_old_hosts(hosts).await?;
+                self.record_force(hosts).await;
             }
             Marker::LeftBehind.remove(&self.dir)?;
+        } else if let Some(forced) = &self.forced {
+            if peers.is_empty() && forced.holds(&self.node.reads().view()) {
+                self.look_for_former_quorum(forced).await?;
+            } else {
+                Marker::Unwritten.remove(&self.dir)?;
+            }
         }
         if !self.node.is_mixed() {
             self.doubted = peers;
@@ -167,6 +187,54 @@ impl RivalCheck {
         }
     }
 
+    /// A restore leaves writes out on purpose, so only a forced member asks again at later starts.
+    async fn record_force(&self, hosts: &[String]) {
+        if self.node.reads().view().is_new_cluster() || hosts.is_empty() {
+            return;
+        }
+        self.apply_log().await;
+        let former = [&self.own_urls, hosts].concat();
+        // A full disk must not keep the member from serving.
+        if let Err(error) = Unwritten::record(&self.dir, &self.node.reads().view(), &former) {
+            tracing::warn!(%error, "can't write member/unwritten, so later starts won't look for the former members");
+        }
+    }
+
+    /// The former members may have started while this one was down. If it served, it would tell them
+    /// that they are removed, and hide the writes that they have acknowledged since.
+    async fn look_for_former_quorum(&self, forced: &Unwritten) -> anyhow::Result<()> {
+        if self.find_former_quorum(forced).await.is_none() {
+            return Ok(());
+        }
+        sleep(REMOVED_EXIT_TIME).await;
+        self.find_former_quorum(forced).await.map_or(Ok(()), |url| {
+            Err(self.give_way(&format!(
+                "this member was forced as a cluster of its own and has had no write since, but another cluster \
+                 runs at {url}, which has all of its data"
+            )))
+        })
+    }
+
+    async fn find_former_quorum(&self, forced: &Unwritten) -> Option<String> {
+        let mut round = Round::ask(&self.transport, &forced.hosts, self.limit, |_| false).await;
+        // Another forced member that is still starting may give way to this one.
+        (round.answers).retain(|(_, it)| it.undecided.is_none() || it.members.len() > 1);
+        self.apply_log().await;
+        let view = self.node.reads().view();
+        let has_all_writes = |it: &MembersResponse| {
+            (it.history.as_ref()).is_some_and(|theirs| forced.is_contained(&view, theirs))
+        };
+        let found = round.find(|it| round.has_quorum(it) && has_all_writes(it));
+        found.map(str::to_owned)
+    }
+
+    /// After a crash, the log may hold acknowledged writes that the store lacks.
+    async fn apply_log(&self) {
+        while self.node.read_index().await.is_err() {
+            sleep(ASK_INTERVAL).await;
+        }
+    }
+
     /// A restored cluster on a peer's host is only a stray copy, if this member's cluster has had a
     /// leader without it.
     async fn look_for_successor(&mut self, is_first: bool) -> anyhow::Result<()> {
@@ -202,12 +270,7 @@ impl RivalCheck {
 /// The other URLs of the `former` members and of `--initial-cluster`. A list without this member's URL
 /// doesn't count: the member is a copy elsewhere, which the clients of those hosts don't reach.
 fn other_hosts(former: &str, config: &Config) -> Vec<String> {
-    let own = Vec::from_iter(
-        config
-            .initial_advertise_peer_urls
-            .iter()
-            .map(ToString::to_string),
-    );
+    let own = own_urls(config);
     let initial = Vec::from_iter(config.initial_cluster.iter().map(|it| it.url.to_string()));
     let lists = [Vec::from_iter(former.lines().map(str::to_owned)), initial];
     let lists = lists
@@ -215,6 +278,11 @@ fn other_hosts(former: &str, config: &Config) -> Vec<String> {
         .filter(|it| it.iter().any(|url| own.contains(url)));
     let others = BTreeSet::from_iter(lists.flatten().filter(|url| !own.contains(url)));
     others.into_iter().collect()
+}
+
+fn own_urls(config: &Config) -> Vec<String> {
+    let urls = config.initial_advertise_peer_urls.iter();
+    urls.map(ToString::to_string).collect()
 }
 
 /// The cause, and the operator's choice. `dir` is the member's directory.
