@@ -12,7 +12,7 @@
 //! gets the same error, but raises no alarm.
 
 use super::propose::Proposer;
-use crate::{actor::Actor, error::ApiError};
+use crate::{actor::Actor, error::ApiError, read::READ_INDEX_RETRY_DELAY};
 use futures_util::{FutureExt as _, future::select_ok};
 use std::sync::{
     Arc,
@@ -24,7 +24,7 @@ use sternpost_proto::{
     internal::{AlarmChange, command::Verb},
 };
 use sternpost_raft::{Growth, NoRoom};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The estimated overhead of a put besides its key and value.
 const PUT_OVERHEAD_BYTES: u64 = 256;
@@ -141,8 +141,9 @@ impl Quota {
         loop {
             let dropped = compacted();
             node.wait_reclaimed().await.ok()?;
-            if self.exceeds(cost) {
-                node.read_index().await.ok()?;
+            // A member that lags often loses its leader for a moment.
+            while self.exceeds(cost) && node.read_index().await.is_err() {
+                sleep(READ_INDEX_RETRY_DELAY).await;
             }
             if !self.exceeds(cost) || compacted() == dropped {
                 return Some(());

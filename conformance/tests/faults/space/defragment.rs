@@ -53,6 +53,29 @@ async fn a_member_that_has_missed_a_compaction_raises_no_alarm() {
     put_random(&mut client, 0).await;
 }
 
+/// Only a leader can tell whether this member has missed a compaction.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_put_at_the_quota_waits_for_a_leader() {
+    let mut cluster = Plan::new(Kind::Sternpost, 2).flag(QUOTA).start();
+    let leader = cluster.wait_leader().await;
+    let mut client = cluster.client(1 - leader);
+    for _ in 0..4 {
+        put_random(&mut client, 0).await;
+    }
+    cluster.kill(leader);
+    wait::until_async("the leader is lost", RETRY_LIMIT, || async {
+        (cluster.status(1 - leader).await?.leader == 0).then_some(())
+    })
+    .await;
+    let put = tokio::spawn(async move { client.kv.put(random(0)).await });
+    cluster.spawn(leader);
+    let refusal = put.await.expect("it ends").expect_err("the store is full");
+    assert_eq!(
+        refusal.message(),
+        "etcdserver: mvcc: database space exceeded"
+    );
+}
+
 async fn check_without_flushes(has_noticed_full_disk: bool) {
     let Some(space) = ok_or_skip(Space::create(2 * LOG_SPACE)) else {
         return;
