@@ -54,7 +54,10 @@ async fn connections_beyond_their_share_serve_only_operators_until_there_is_room
     let refusal = get(&late, "k", "").await.unwrap_err();
     assert_eq!(refusal.code(), Code::Unavailable);
     assert!(refusal.message().contains("connections"), "{refusal}");
-    assert!(target.log_text().contains("can't hold more connections"));
+    let is_logged = || target.log_text().contains("can't hold more connections");
+    wait::until("the refusal is logged", PATIENCE, || {
+        is_logged().then_some(())
+    });
     operate(target.endpoint()).await.unwrap();
     assert_eq!(target.get("/health").status, 200);
     fill(&early, "k", 1, (1, 1_000_000), 0).await;

@@ -5,7 +5,7 @@ mod draw;
 mod site;
 
 use super::steps;
-use draw::{Disaster, Draw, Membership, Mistake, Usage, WrongData};
+use draw::{Disaster, Draw, Mistake, Usage, WrongData};
 use site::{STANDBY, Site, VOTERS};
 use std::fs;
 use sternpost_conformance::cluster::START_LIMIT;
@@ -44,7 +44,7 @@ async fn run(draw: &Draw) {
         Disaster::DamagedFile { member, place } => damage_file(&mut site, member, place).await,
         Disaster::DamagedLog { member, place } => damage_log(&mut site, member, place).await,
         Disaster::ForcedInPlace { member } => {
-            return force_in_place(&mut site, member, draw.membership).await;
+            return force_in_place(&mut site, member).await;
         }
         Disaster::DamagedLeader => damage_leader(&mut site).await,
         Disaster::RevertedVoters => revert_voters(&mut site).await,
@@ -190,7 +190,7 @@ async fn revert_voters(site: &mut Site) -> usize {
 }
 
 /// Afterwards, only the disks of the removed members have the writes since the copy.
-async fn force_in_place(site: &mut Site, member: usize, membership: Membership) {
+async fn force_in_place(site: &mut Site, member: usize) {
     let copy = site.copy(member);
     site.outdate_copies().await;
     let acknowledged = site.stop_load().await;
@@ -205,9 +205,7 @@ async fn force_in_place(site: &mut Site, member: usize, membership: Membership) 
     site.cluster.wait_end(witness);
     site.cluster.kill_all();
     let disk = site.take_data(witness);
-    if membership == Membership::Automatic {
-        // The member stays stopped until its operator has chosen this history.
-        fs::remove_file(disk.join("member/rival")).expect("the member has marked its data");
-    }
+    // The member stays stopped until its operator has chosen this history.
+    fs::remove_file(disk.join("member/rival")).expect("the member has marked its data");
     site.assert_disk_has(witness, &disk, acknowledged).await;
 }
