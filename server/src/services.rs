@@ -107,7 +107,10 @@ impl Services {
             hubs,
             streams: Streams::new(reader.clone()),
             snapshots: Snapshots::new(reader.clone()),
-            writes: WriteAdmission::new(reader.clone(), Quota::new(proposer.clone())),
+            writes: WriteAdmission::new(
+                reader.clone(),
+                Quota::new(proposer.clone(), reader.clone()),
+            ),
             passwords: Passwords::new(&member.config),
             logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),
             root_logins: FairQueue::new(Window::fixed(2 * Passwords::threads() as u64)),

@@ -48,7 +48,7 @@ const INLINE_BYTES_MAX: u64 = 512 << 10;
 /// on the RPC thread, where most of them finish.
 const TRY_INLINE_KEYS_MAX: u64 = INLINE_ROWS_MAX + INLINE_COUNT_ROWS;
 /// The pause before a read index is requested again.
-pub(crate) const READ_INDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
+const READ_INDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Where a read runs, with an upper bound on its number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

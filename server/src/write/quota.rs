@@ -12,7 +12,7 @@
 //! gets the same error, but raises no alarm.
 
 use super::propose::Proposer;
-use crate::{actor::Actor, error::ApiError, read::READ_INDEX_RETRY_DELAY};
+use crate::{actor::Actor, error::ApiError, read::Reader};
 use futures_util::{FutureExt as _, future::select_ok};
 use std::sync::{
     Arc,
@@ -24,7 +24,7 @@ use sternpost_proto::{
     internal::{AlarmChange, command::Verb},
 };
 use sternpost_raft::{Growth, NoRoom};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// The estimated overhead of a put besides its key and value.
 const PUT_OVERHEAD_BYTES: u64 = 256;
@@ -67,6 +67,7 @@ impl Limit {
 /// Keeps the store below its quota.
 pub struct Quota {
     pub(super) proposer: Arc<Proposer>,
+    reader: Arc<Reader>,
     limit: Limit,
     /// Whether a proposal that raises the alarm is in progress.
     raising: AtomicBool,
@@ -74,10 +75,11 @@ pub struct Quota {
 
 impl Quota {
     /// The quota from the flags.
-    pub fn new(proposer: Arc<Proposer>) -> Self {
+    pub fn new(proposer: Arc<Proposer>, reader: Arc<Reader>) -> Self {
         Self {
             limit: Limit(proposer.member.config.effective_quota_bytes()),
             proposer,
+            reader,
             raising: AtomicBool::new(false),
         }
     }
@@ -141,9 +143,8 @@ impl Quota {
         loop {
             let dropped = compacted();
             node.wait_reclaimed().await.ok()?;
-            // A member that lags often loses its leader for a moment.
-            while self.exceeds(cost) && node.read_index().await.is_err() {
-                sleep(READ_INDEX_RETRY_DELAY).await;
+            if self.exceeds(cost) {
+                self.reader.read_index().await.ok()?;
             }
             if !self.exceeds(cost) || compacted() == dropped {
                 return Some(());
