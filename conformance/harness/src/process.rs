@@ -6,6 +6,7 @@ use crate::modes;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
+use std::mem::MaybeUninit;
 use std::os::fd::RawFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -264,9 +265,18 @@ impl Process {
         self.signal(libc::SIGKILL);
     }
 
-    /// Sends SIGSTOP: the process is suspended, and its connections stay open.
+    /// Suspends the process with SIGSTOP. Its connections stay open. On a busy machine its threads
+    /// outrun the signal, so this waits until all have stopped.
+    ///
+    /// # Panics
+    /// When the process is already reaped.
     pub fn pause(&self) {
         self.signal(libc::SIGSTOP);
+        let mut info = MaybeUninit::uninit();
+        let states = libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT;
+        // SAFETY: the call only writes to `info`.
+        let waited = unsafe { libc::waitid(libc::P_PID, self.pid(), info.as_mut_ptr(), states) };
+        check_errno(waited).expect("the child is not reaped yet");
     }
 
     /// Sends SIGCONT to a suspended process.
