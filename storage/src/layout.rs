@@ -119,10 +119,10 @@ pub enum Marker {
     /// A restore or a forced start has made this the only member, and no start has yet found the old
     /// hosts free of other clusters. The text has the former members' peer URLs, one on each line.
     LeftBehind,
-    /// A forced start has made this the only member, and no start has yet found a write since. The text
-    /// has the last index before that start and the revision after it, and then the former members' peer
+    /// A forced start has made this the only member, and no start has yet found another. The text has
+    /// the last index before that start and the revision after it, and then the former members' peer
     /// URLs, all separated by spaces.
-    Unwritten,
+    ForcedAt,
     /// A start has found another cluster in the place of this member's. The text says where.
     Rival,
     /// A recovery with a raised revision is requested and not finished.
@@ -153,7 +153,7 @@ impl Marker {
             Self::RolledBack => "rolled-back",
             Self::Retired => "retired",
             Self::LeftBehind => "left-behind",
-            Self::Unwritten => "unwritten",
+            Self::ForcedAt => "forced-at",
             Self::Rival => "rival",
             Self::Recover => "recover",
             Self::Forced => "forced",

@@ -55,7 +55,7 @@ impl Guard {
     /// Whether a removed member may learn of its removal. While this member may still give way to that
     /// one's cluster, the news would stop both sides.
     pub fn tells_removals(&self) -> bool {
-        !*self.may_have_rival.borrow()
+        !*self.may_have_rival.borrow() || *self.stops_rival.borrow()
     }
 
     fn removal(&self) -> Refusal {

@@ -70,6 +70,8 @@ pub struct Guard {
     pub(crate) started_unix_nanos: u64,
     /// True while the start looks for another cluster on this one's hosts.
     pub may_have_rival: watch::Sender<bool>,
+    /// True once the start has found that neither this member nor that cluster may serve.
+    pub stops_rival: watch::Sender<bool>,
     /// Notified once the marker of a rollback is set.
     pub rolled_back: Notify,
     /// The last commit that a leader has named. This member's log may lack the entry.
@@ -95,6 +97,7 @@ impl Guard {
             foreign_leader: watch::Sender::default(),
             started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64),
             may_have_rival: watch::Sender::default(),
+            stops_rival: watch::Sender::default(),
             rolled_back: Notify::new(),
             heard_commit: Mutex::default(),
             reported: Mutex::default(),

@@ -13,6 +13,7 @@ const IGNORED: &str = "ignoring --force-new-cluster";
 const REPLACED: &str = "data is from before that restore";
 const REMOVED: &str = "along with a majority of its peers";
 const LACKS_WRITES: &str = "lacks some of its writes";
+const FORKED: &str = "each may have writes that the other lacks";
 const SIBLING: &str = "but another cluster runs at";
 
 impl Site {
@@ -220,6 +221,73 @@ fn a_forced_member_stays_if_it_has_a_write_that_the_majority_lacks() {
         site.start(0, "new");
         site.assert_keys(0);
     }
+}
+
+#[test]
+fn a_forced_member_and_its_former_majority_both_stop_if_each_has_a_write() {
+    for (joins, keeps_forced) in [(false, true), (false, false), (true, false)] {
+        let mut site = Site::of_voters(joins);
+        site.force_and_kill(|site| site.etcdctl(0, "put forced value"));
+        (1..3).for_each(|nth| site.start(nth, "new"));
+        site.write(1);
+        site.start(0, "new");
+        site.wait_refused(0, FORKED, 1);
+        (1..3).for_each(|nth| site.wait_logged(nth, "member/rival"));
+
+        site.kill_all();
+        if keeps_forced {
+            site.written.pop();
+            site.written.push("forced".into());
+            site.run("rm volume0/member/rival");
+        } else {
+            site.run("rm volume1/member/rival volume2/member/rival");
+        }
+        site.start_all();
+        site.assert_keys(usize::from(!keeps_forced));
+    }
+}
+
+#[test]
+fn a_forced_member_with_a_write_stops_if_its_former_majority_has_removed_it() {
+    let mut site = Site::of_voters(false);
+    let header = site.header(0);
+    site.force_and_kill(|site| site.etcdctl(0, "put forced value"));
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    site.read(1);
+    site.change_members(&format!("etcdctl member remove {:x}", header.member_id), 1);
+    site.start(0, "new");
+    site.wait_refused(0, FORKED, 1);
+    site.assert_keys(1);
+}
+
+/// The old members' last write is only in their logs, until they have elected a leader.
+#[test]
+fn a_forced_member_finds_a_write_that_its_former_majority_has_yet_to_apply() {
+    let mut site = Site::of_voters(false);
+    site.force_and_kill(|site| site.etcdctl(0, "put forced value"));
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    site.write(1);
+    site.kill_all();
+    site.flags.push("--election-timeout=5000".to_owned());
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    poll("both listen", || {
+        (1..3).all(|nth| site.hosts.log(nth).matches("serving peer traffic").count() == 3)
+    });
+    site.flags.pop();
+    site.start(0, "new");
+    site.wait_refused(0, FORKED, 1);
+}
+
+/// Empty members with the old flags found a cluster with the old ID.
+#[test]
+fn a_forced_member_serves_beside_an_empty_cluster_on_its_former_hosts() {
+    let mut site = Site::of_voters(false);
+    site.force_and_kill(|site| site.write(0));
+    (1..3).for_each(|nth| site.hosts.wipe(nth));
+    (1..3).for_each(|nth| site.start(nth, "new"));
+    site.read(1);
+    site.start(0, "new");
+    site.assert_keys(0);
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod directory;
 mod discovery;
 mod etcd;
 mod first;
+mod forced_at;
 mod ids;
 mod join;
 mod member_list;
@@ -27,7 +28,6 @@ mod restore;
 mod rivals;
 mod round;
 mod stopped;
-mod unwritten;
 mod urls;
 
 pub use aside::retire;

@@ -3,14 +3,14 @@
 //! Clients list the hosts of both, so they would see two histories. A new cluster of one gives way to
 //! a quorum on its old hosts. It asks only once it answers, so of two that start together, at least one
 //! sees the other. Old members that start later give way to the new cluster. If a forced member is down
-//! at that time and has no writes of its own, it gives way at its next start. A marker keeps the loser
-//! stopped, or it would serve while its rival restarts.
+//! at that time, their histories decide at its next start, and both stop if they have forked. A marker
+//! keeps the loser stopped, or it would serve while its rival restarts.
 
 use super::{
     DataDir,
+    forced_at::{ForcedAt, FormerWrites},
     others::PATIENCE,
-    round::{Round, is_majority},
-    unwritten::Unwritten,
+    round::{Round, is_majority, lists},
 };
 use anyhow::{anyhow, bail};
 use std::{
@@ -54,7 +54,7 @@ pub struct RivalCheck {
     /// The other hosts of the cluster whose place this member takes, if it has yet to look at them.
     left_behind: Option<Vec<String>>,
     /// What an earlier forced start has recorded, with only the other hosts.
-    forced: Option<Unwritten>,
+    forced: Option<ForcedAt>,
     own_urls: Vec<String>,
     /// The peers that have not yet answered as members of this cluster.
     doubted: Vec<String>,
@@ -71,7 +71,7 @@ impl RivalCheck {
         node.endpoint().guard().may_have_rival.send_replace(true);
         let limit = 2 * config.election_timeout;
         let former = Marker::LeftBehind.read(&dir.member)?;
-        let mut forced = Unwritten::read(&dir.member)?;
+        let mut forced = ForcedAt::read(&dir.member)?;
         if let Some(it) = &mut forced {
             it.hosts = other_hosts(&it.hosts.join("\n"), config);
         }
@@ -97,10 +97,10 @@ impl RivalCheck {
             }
             Marker::LeftBehind.remove(&self.dir)?;
         } else if let Some(forced) = &self.forced {
-            if peers.is_empty() && forced.holds(&self.node.reads().view()) {
+            if peers.is_empty() {
                 self.look_for_former_quorum(forced).await?;
             } else {
-                Marker::Unwritten.remove(&self.dir)?;
+                Marker::ForcedAt.remove(&self.dir)?;
             }
         }
         if !self.node.is_mixed() {
@@ -129,12 +129,7 @@ impl RivalCheck {
     pub async fn look_at_remover(&self) -> anyhow::Result<()> {
         let (own, peers) = (self.own_list().await?, self.node.other_peer_urls().await);
         let removes_majority = |it: &MembersResponse| {
-            let is_left_out = |id| {
-                !it.members
-                    .iter()
-                    .flat_map(|it| &it.node)
-                    .any(|it| it.id == id)
-            };
+            let is_left_out = |id| !lists(it, id);
             it.cluster_id == own.cluster_id
                 && is_left_out(own.member_id)
                 && is_majority(&own, is_left_out)
@@ -195,37 +190,73 @@ impl RivalCheck {
         self.apply_log().await;
         let former = [&self.own_urls, hosts].concat();
         // A full disk must not keep the member from serving.
-        if let Err(error) = Unwritten::record(&self.dir, &self.node.reads().view(), &former) {
-            tracing::warn!(%error, "can't write member/unwritten, so later starts won't look for the former members");
+        if let Err(error) = ForcedAt::record(&self.dir, &self.node.reads().view(), &former) {
+            tracing::warn!(%error, "can't write member/forced-at, so later starts won't look for the former members");
         }
     }
 
     /// The former members may have started while this one was down. If it served, it would tell them
     /// that they are removed, and hide the writes that they have acknowledged since.
-    async fn look_for_former_quorum(&self, forced: &Unwritten) -> anyhow::Result<()> {
-        if self.find_former_quorum(forced).await.is_none() {
+    async fn look_for_former_quorum(&self, forced: &ForcedAt) -> anyhow::Result<()> {
+        let Some((url, writes)) = self.find_lasting_quorum(forced).await else {
             return Ok(());
-        }
-        sleep(REMOVED_EXIT_TIME).await;
-        self.find_former_quorum(forced).await.map_or(Ok(()), |url| {
-            Err(self.give_way(&format!(
+        };
+        if writes == FormerWrites::All {
+            return Err(self.give_way(&format!(
                 "this member was forced as a cluster of its own and has had no write since, but another cluster \
                  runs at {url}, which has all of its data"
-            )))
-        })
+            )));
+        }
+        let error = self.give_way(&format!(
+            "this member was forced as a cluster of its own, but its former cluster runs at {url}, and each may \
+             have writes that the other lacks"
+        ));
+        self.stop_former_members(&forced.hosts).await;
+        Err(error)
     }
 
-    async fn find_former_quorum(&self, forced: &Unwritten) -> Option<String> {
+    /// Gives the former members time to exit, and to apply their logs. Silence disproves nothing.
+    async fn find_lasting_quorum(&self, forced: &ForcedAt) -> Option<(String, FormerWrites)> {
+        let mut found = self.ask_former_hosts(forced).await.1?;
+        let end = Instant::now() + PATIENCE;
+        sleep(REMOVED_EXIT_TIME).await;
+        while Instant::now() < end {
+            match self.ask_former_hosts(forced).await {
+                (_, Some(latest)) if latest.1 != FormerWrites::Unapplied => return Some(latest),
+                (_, Some(latest)) => found = latest,
+                (round, None) if round.listening().await.is_none() => return None,
+                (_, None) => {}
+            }
+            sleep(ASK_INTERVAL).await;
+        }
+        Some(found)
+    }
+
+    async fn ask_former_hosts(&self, forced: &ForcedAt) -> (Round, Option<(String, FormerWrites)>) {
         let mut round = Round::ask(&self.transport, &forced.hosts, self.limit, |_| false).await;
         // Another forced member that is still starting may give way to this one.
         (round.answers).retain(|(_, it)| it.undecided.is_none() || it.members.len() > 1);
         self.apply_log().await;
-        let view = self.node.reads().view();
-        let has_all_writes = |it: &MembersResponse| {
-            (it.history.as_ref()).is_some_and(|theirs| forced.is_contained(&view, theirs))
-        };
-        let found = round.find(|it| round.has_quorum(it) && has_all_writes(it));
-        found.map(str::to_owned)
+        let (view, own) = (self.node.reads().view(), self.node.identity().member_id);
+        let quorums = round.answers.iter().filter(|(_, it)| round.has_quorum(it));
+        let found = quorums
+            .filter_map(|(url, it)| Some((url.clone(), forced.compare(&view, own, it)?)))
+            .min_by_key(|(_, writes)| *writes);
+        (round, found)
+    }
+
+    /// Lets the former members learn of their removal. Those that have removed this one don't call it.
+    async fn stop_former_members(&self, hosts: &[String]) {
+        self.node.endpoint().guard().stops_rival.send_replace(true);
+        let (end, own) = (Instant::now() + PATIENCE, self.node.identity().member_id);
+        let calls = |it: &MembersResponse| lists(it, own);
+        while Instant::now() < end {
+            let round = Round::ask(&self.transport, hosts, self.limit, calls).await;
+            if round.find(calls).is_none() {
+                return;
+            }
+            sleep(ASK_INTERVAL).await;
+        }
     }
 
     /// After a crash, the log may hold acknowledged writes that the store lacks.

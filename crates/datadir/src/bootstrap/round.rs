@@ -67,6 +67,12 @@ impl Round {
     }
 }
 
+/// Whether `list` names this member.
+pub(super) fn lists(list: &MembersResponse, id: u64) -> bool {
+    let mut nodes = list.members.iter().flat_map(|it| &it.node);
+    nodes.any(|it| it.id == id)
+}
+
 /// Whether more than half of the voters that `list` names have an ID that `matches`.
 pub(super) fn is_majority(list: &MembersResponse, matches: impl Fn(u64) -> bool) -> bool {
     let voters = list.members.iter().filter(|it| !it.is_learner);
